@@ -378,6 +378,13 @@ def move_from_a_machine_with_models_that_forbid_extras():
     return move_from_a_machine_with_unset_fields(extra="forbid")
 
 
+def move_from_a_machine_with_a_list_of_classes():
+    note = wal.stored_as("Note")(pydantic.create_model("Note", line=(int, 0)))
+    release = listing(note, lambda number, _: note(line=number))
+    moved = {"host": "marker with both loaders", "state_stored_as": renamed("Totals"), "codec": printed_decoder}
+    return replace(release, host="machine without events"), replace(release, **moved)
+
+
 def move_from_a_machine_with_a_codec():
     return move("JSON machine", "large state")
 
@@ -528,6 +535,7 @@ ADVICE = [
     (move_from_a_machine_with_models, OWN_HOSTS, MAY_RAISE),
     (move_from_a_machine_with_unset_fields, OWN_HOSTS, MAY_RAISE),
     (move_from_a_machine_with_models_that_forbid_extras, OWN_HOSTS, MAY_RAISE),
+    (move_from_a_machine_with_a_list_of_classes, OWN_HOSTS, MAY_RAISE),
     (move_from_a_machine_with_a_codec, OWN_HOSTS, MAY_RAISE),
     (add_a_field_under_the_same_names, ["hard state", *WITH_ENTRIES], MAY_RAISE),
     (add_a_droppable_field_in_step_one, ["hard state", *STORAGES, *WITH_ENTRIES[::2]], ROLLS_BACK),

@@ -7,6 +7,9 @@ Each comment is an expected error: a checker complains about one that is not nee
 from __future__ import annotations
 
 import wal
+from wal._machine.snapshots import EncodedState
+from wal._machine.state.default_codec import StateCodec
+from wal._machine.state.outlines import Outline
 
 from .inferred import PUTS, Put
 
@@ -40,6 +43,12 @@ async def asynchronous(log: wal.aio.AsyncWAL[Put]) -> None:
     await log.save(None, [wal.Entry(1)])  # type: ignore[list-item]
     log.save(None, [Put(1, "a")])  # type: ignore[unused-coroutine]
     await wal.aio.AsyncWAL.create("log", segment_size=4096)  # type: ignore[call-arg]
+
+
+def outlines(outline: Outline, codec: StateCodec[int], capture: EncodedState) -> None:
+    wal.SnapshotData(1, outline)  # type: ignore[arg-type]
+    wal.SnapshotData(1, codec.capture(0, 1_000_000))  # type: ignore[arg-type]
+    wal.SnapshotData(1, capture.data)  # type: ignore[arg-type]
 
 
 def options() -> None:

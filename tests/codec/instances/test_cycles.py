@@ -170,7 +170,7 @@ def check_all_encoders_refuse(value):
         codec.encode,
         lambda value: codec.encode_many([value] * 3),
         states.encode,
-        lambda value: states.encode(value, 1_000_000),
+        lambda value: states.capture(value, 1_000_000),
         states.encode_initial,
         states.convert,
     ):
@@ -547,26 +547,28 @@ def test_what_the_type_check_vouches_for_is_not_walked(walks):
     codec, states = wal.JSON(Slotted), StateCodec(value)
     walks.clear()
     assert codec.decode_many(codec.encode_many([value] * 3)) == [codec.decode(codec.encode(value))] * 3
-    assert states.encode(value) == states.encode(value, 1)
+    assert states.encode(value) == states.capture(value, 1)
     assert walks == []
 
 
 def test_a_large_state_whose_annotations_allow_no_cycle_is_not_walked(walks):
     team = large_team()
-    data = StateCodec(team).encode(team, 1_000_000)
+    data = StateCodec(team).encode(team)
+    walks.clear()
+    assert len(StateCodec(team).capture(team, 1_000_000)) > 1_000_000
     team.members[-1] = Member("red", [])  # judging by this one, the state is small
     (codec := StateCodec(team)).load(data)
-    assert len(codec.encode(team, 1_000_000)) > 1_000_000
+    assert len(codec.capture(team, 1_000_000)) > 1_000_000
     assert walks == []
 
 
 @capped
 def test_a_large_state_is_refused_if_its_newest_item_has_a_parent_in_place_of_a_key():
     codec = StateCodec(team := large_team())
-    codec.encode(team, 1_000_000)
+    codec.capture(team, 1_000_000)
     team.members[-1] = Member(team, [])
     with refused():
-        codec.encode(team, 1_000_000)
+        codec.capture(team, 1_000_000)
 
 
 @capped
@@ -575,7 +577,7 @@ def test_one_long_item_does_not_make_a_state_large():
     team.members[100].team = team
     team.members[299].notes.append("note " * 1000)
     with refused():
-        StateCodec(Team({})).encode(team, 1_000_000)
+        StateCodec(Team({})).capture(team, 1_000_000)
 
 
 @dataclass
@@ -586,7 +588,7 @@ class Shelf:
 @capped
 def test_a_large_state_is_refused_if_its_newest_item_has_a_parent_in_an_attribute_that_is_no_field():
     codec = StateCodec(shelf := Shelf([Undeclared("text " * 200) for _ in range(2000)]))
-    codec.encode(shelf, 1_000_000)
+    codec.capture(shelf, 1_000_000)
     shelf.books[-1].shelf = shelf
     with refused():
-        codec.encode(shelf, 1_000_000)
+        codec.capture(shelf, 1_000_000)
