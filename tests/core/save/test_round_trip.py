@@ -172,8 +172,9 @@ def test_a_lost_index_is_refused_although_eq_ignores_it(path):
         def unmarshal(cls, data):
             return cls(data.decode())
 
-    with pytest.raises(wal.RecordTypeError, match=r"Put\.index"):
+    with pytest.raises(wal.RecordTypeError, match=r"Put\.index.* marshal must store it") as caught:
         save_one(path, Put("a", 1))
+    assert "compare=False" not in str(caught.value)
 
 
 def test_a_rounded_float_does_not_excuse_an_omitted_one(path):

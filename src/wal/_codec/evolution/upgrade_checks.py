@@ -13,7 +13,7 @@ from ..classes.contents import parts
 from ..classes.libraries import JSON_TYPES, is_model
 from ..classes.shapes import Field, shape_of_class
 from ..exactness.native_bases import decode_whole
-from ..instances.comparison import find_difference
+from ..instances.comparison import find_difference, is_same_array
 from ..instances.messages import LOST, Difference, checks_all
 from .drift import Plan, refuse_loss
 
@@ -72,7 +72,7 @@ def _has_kept_default(field: Field, value: Any) -> bool:
         return False
     if field.has_factory and field.default not in _PURE_FACTORIES:
         return True  # there is nothing to compare with, since another call could have side effects, as with a counter
-    return bool(value == field.default())
+    return is_same_array(value, default := field.default()) or bool(value == default)
 
 
 def check_raw_json(plan: Plan, record: Any, data: bytes) -> None:
