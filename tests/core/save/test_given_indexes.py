@@ -5,7 +5,7 @@ import copy
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, suppress
 from contextvars import copy_context
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from types import SimpleNamespace
 
@@ -470,3 +470,16 @@ def test_the_events_of_a_cancelled_transaction_get_next_back_if_its_write_fails(
             assert entry.index is NEXT
 
     run(main)
+
+
+def test_the_advice_for_a_reused_entry_works_if_its_index_is_no_argument(path):
+    @dataclass
+    class Ping(wal.JSONRecord, wal.LogEntry):
+        host: str
+        index: int = field(default=wal.NEXT, init=False)
+
+    with wal.WAL.create(path, registry=wal.RecordRegistry(entry=Ping)) as log:
+        log.save(None, [entry := Ping("a")])
+        with pytest.raises(wal.IndexOrderError, match=r"copy\.replace\(entry\) if the index has init=False"):
+            log.save(None, [entry])
+        assert log.save(None, [copy.replace(entry)]) == range(2, 3)
