@@ -97,6 +97,7 @@ def runs(rng):
         yield from (([changed(cls, rng)], datas) for _ in range(3))
 
 
+@pytest.mark.filterwarnings("ignore:.* stores its fields by position")
 def test_random_models_are_read_as_without_the_shortcut(effort):
     counts = Counter()
     for seed in range(effort(quick=30, full=1500, deep=15_000)):
