@@ -1,4 +1,4 @@
-"""The shortcut for a record whose class has no ``==`` accepts, warns and refuses as the full comparison does."""
+"""The shortcut for a record without a usable ``==`` accepts, warns and refuses as the full comparison does."""
 
 import warnings
 from collections import deque
@@ -112,7 +112,7 @@ def in_full(record, codec, decoded):
 
 @pytest.mark.one_quick_case
 @pytest.mark.parametrize("name", ["value", "_value"])
-@pytest.mark.parametrize("cls", [Plain, Slotted, Mixed, OwnState, Opaque, Failing, Fields, Items, Strict])
+@pytest.mark.parametrize("cls", [Plain, Slotted, Mixed, OwnState, Opaque, Failing, Fields, Items, Strict, Incomparable])
 def test_the_shortcut_agrees_with_the_full_comparison(cls, name, monkeypatch):
     monkeypatch.setattr(round_trip, "warn_once", lambda _, __, message: warnings.warn(message, stacklevel=1))
     for one, other in product(VALUES, VALUES):
