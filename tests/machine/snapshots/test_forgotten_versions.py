@@ -208,10 +208,10 @@ def test_a_key_that_a_serializer_adds_only_later_is_no_reason_to_refuse(memory):
 @pytest.mark.filterwarnings("ignore::RuntimeWarning")
 @pytest.mark.parametrize("kind", ["models", "unions", *KINDS])
 def test_a_random_state_opens_with_its_own_classes_and_after_the_advice(kind, effort):
-    opened = 0
+    opened, receipt = 0, wal.stored_as("Receipt")(make_dataclass("Receipt", []))
     for seed in range(effort(quick=10, full=30, deep=200)):
         rng, store = random.Random(f"same {kind} {seed}"), wal.stores.MemoryStore()
-        state = None
+        state, listed = None, [("receipt", receipt | None, None)] * (seed % 2)  # for a list of classes
         with suppress(TypeError, NameError, pydantic.PydanticUserError):  # includes RecordTypeError
             if kind == "models":
                 record = RandomModels(rng).model(2)
@@ -219,12 +219,12 @@ def test_a_random_state_opens_with_its_own_classes_and_after_the_advice(kind, ef
                 record = (
                     RandomUnions(rng).record("attrs", 2) if kind == "unions" else RandomClasses(rng).record(kind, 2)
                 )
-            codec = StateCodec(made := holder(record.annotation)(record.make()))
+            codec = StateCodec(made := holder(record.annotation, *listed)(record.make()))
             codec.encode(codec.decode(codec.encode(made)))
             state = made
         if state is not None:
             save(store, state)
-            wider = holder(record.annotation, ("orders", int, 0))(state.content)
+            wider = holder(record.annotation, *listed, ("orders", int, 0))(state.content)
             assert_same(load(store, state).content, load(store, wider, **KEEP).content, is_state=True)
             opened += 1
     assert opened >= 3
