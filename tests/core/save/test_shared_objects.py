@@ -204,6 +204,30 @@ def test_an_object_is_found_if_only_the_state_references_it():
         marker.marshal()
 
 
+@dataclass(unsafe_hash=True)
+class Job:
+    id: int
+    state: str = field(default="open", hash=False)
+
+
+def test_a_member_of_a_frozen_set_counts_too():
+    with pytest.raises(wal.RecordTypeError, match="a Job is referenced twice"):
+        holding(tuple[Job, frozenset[Job]])(1, (job := Job(1), frozenset([job]))).marshal()
+
+
+def test_a_set_that_is_linked_again_may_come_back_in_another_order():
+    def link_open(memory):
+        memory.open = {each for each in memory.jobs if each.state == "open"}
+
+    fields = {"index": (int, int), "jobs": (list[Job], list), "open": (set[Job], set)}
+    memory = (cls := define("dataclass", "Memory", fields, is_marker=True, hook=link_open))(1, [*map(Job, range(200))])
+    for job in memory.jobs[:190]:
+        memory.open.remove(job)
+        job.state = "done"
+    back = cls.unmarshal(memory.marshal())
+    assert back == memory and [*back.open] != [*memory.open]
+
+
 def test_a_hook_that_links_only_some_places_does_not_hide_the_others():
     call_class, cls = journal("dataclass", hook=link)
     with pytest.raises(wal.RecordTypeError, match=r"Memory.history\[...\] and Memory.history"):
@@ -231,19 +255,51 @@ class Board(wal.JSONRecord, wal.Snapshot):
     rows: list[list[int]] = field(default_factory=lambda: [[0]] * 2)
 
 
-def test_values_jobs_and_events_may_share_objects_whatever_their_class(tmp_path):
-    codec = wal.JSON(Board)
+class Wrapper:
+    encode, decode = staticmethod(Board.marshal), Board.unmarshal
+
+
+@pytest.mark.parametrize("codec", [wal.JSON(Board), Wrapper()], ids=["JSON", "wrapped"])
+def test_values_jobs_and_events_may_share_objects_whatever_their_class(tmp_path, codec):
     with wal.open(tmp_path / "log", codec=codec) as log:
         log.append(Board())
         log.extend([Board()] * 3)
         assert [value for _, value in log.read()] == [Board()] * 4
     with wal.Queue(tmp_path / "queue", codec=codec) as queue:
         queue.put(Board())
-    with wal.StateMachine(tmp_path / "machine", lambda count, _: count + 1, 0, codec=codec) as machine:
+    with wal.StateMachine(
+        tmp_path / "machine", lambda count, _: count + 1, 0, codec=codec, state_codec=None
+    ) as machine:
         machine.update(Board())
     for each in codec, pickle.loads(pickle.dumps(codec)):
         with pytest.raises(wal.RecordTypeError, match="referenced twice"):
             each.encode(Board())
+
+
+def test_the_blank_marker_of_a_machine_may_share_its_defaults(backend):
+    registry = wal.RecordRegistry(snapshot=Board)
+    with wal.StateMachine(backend(), lambda count, _: count + 1, 0, registry=registry) as machine:
+        machine.update(wal.Entry(wal.NEXT, b"event"))
+        machine.snapshot()
+    with wal.StateMachine(backend(), lambda count, _: count, 0, registry=registry) as machine:
+        assert machine.state == 1
+
+
+def test_an_entry_may_marshal_a_snapshot_that_it_holds(place):
+    @dataclass
+    class Archived(wal.LogEntry):
+        index: int
+        board: Board
+
+        def marshal(self):
+            return self.index.to_bytes(8) + self.board.marshal()
+
+        @classmethod
+        def unmarshal(cls, data):
+            return cls(int.from_bytes(data[:8]), Board.unmarshal(data[8:]))
+
+    (log := place.open(registry=wal.RecordRegistry(entry=Archived))).save(None, [Archived(wal.NEXT, Board())])
+    assert log.entries() == [Archived(1, Board())]
 
 
 # -------------------------------------------------------------------------------------------- stored markers
