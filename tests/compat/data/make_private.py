@@ -26,15 +26,12 @@ ARGUMENTS = {
     "LostSnapshotError": DAMAGE,
     "NeedsReplicaError": (Path("a"), "why"),
     "SplitSaveError": (7, "why"),
-    "CycleError": ("why",),
-    "IncompleteError": ("why",),
     "MemberError": ("why",),
     "StateChangedError": ("why",),
     "LegacyFormatError": ("why",),
     "UnsalvageableError": ("why",),
     "WrongResultError": ("why",),
     "_GapError": ("why",),
-    "LostContentsError": (wal.Entry,),
 }
 
 values = {"_Next": wal.NEXT} if hasattr(wal, "NEXT") else {}
