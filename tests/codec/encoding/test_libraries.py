@@ -308,5 +308,5 @@ def test_a_complete_record_with_converters_is_decoded_without_a_walk(monkeypatch
 
     codec = wal.JSON(Payment)
     assert codec.decode(b'{"Payment":{"account":"ada"}}') == Payment("ada")
-    monkeypatch.delattr("wal._codec.encoding.adapter.Adapter.build")
+    monkeypatch.delattr("wal._codec.decoding.adapter.Adapter.build")
     assert codec.decode(b'{"Payment":{"account":"ada","amounts":["1.5"]}}') == Payment("ada", [Decimal("1.5")])

@@ -1,1 +1,1 @@
-"""How is it written and read? The bytes of a record, and the shortcuts for many records."""
+"""How is it written? The bytes of a record, and the calls of msgspec and pydantic that write and parse them."""

@@ -17,8 +17,8 @@ from ..classes.shapes import Shape
 from ..encoding.record_endings import DROPPABLE
 from ..encoding.serializers import model_functions
 from ..encoding.unset_fields import Endings, read_alike, read_unset
+from ..evolution.drift import Plan, with_doubtful_defaults
 from ..exactness.model_schemas import is_plain_schema
-from .drift import Plan, with_doubtful_defaults
 
 _Decode = Callable[[bytes], Any]
 

@@ -18,7 +18,7 @@ from uuid import UUID
 
 from ..classes.libraries import JSON_TYPES, field_names, import_msgspec
 from ..classes.shapes import Shape
-from .envelopes import bodies_of, envelope_type, lines_decoder, read_envelopes
+from ..encoding.envelopes import bodies_of, envelope_type, lines_decoder, read_envelopes
 
 _FLAT_TYPES = {*JSON_TYPES, Any, Union, Literal, tuple, bytes, date, datetime, Decimal, UUID}
 """These have no fields to check, and ``msgspec.convert`` does not change a decoded value of theirs."""

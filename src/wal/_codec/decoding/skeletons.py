@@ -19,9 +19,9 @@ from ..classes.libraries import DICTS, JSON_TYPES, import_msgspec, is_pydantic, 
 from ..classes.shapes import Shape
 from ..classes.stored_names import stored_names
 from ..classes.unions import with_args
+from ..encoding.envelopes import bodies_of, envelope_type
+from ..encoding.union_members import map_column, map_groups, map_instances, read_members
 from .adapter import assemble_columns
-from .envelopes import bodies_of, envelope_type
-from .union_members import map_column, map_groups, map_instances, read_members
 
 _SAME_IN_MSGPACK = {*JSON_TYPES, Any, Union, Literal, tuple, set, frozenset, frozendict}
 _SAME_IN_MSGPACK |= {date, datetime, time, timedelta, Decimal, UUID}
