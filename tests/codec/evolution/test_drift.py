@@ -22,8 +22,7 @@ import pytest
 
 import wal
 from support.random_classes import KINDS, RandomClasses
-from wal._codec.encoding import probes
-from wal._codec.evolution import drift
+from wal._codec.evolution import drift, probes
 
 T = TypeVar("T")
 

@@ -37,9 +37,9 @@ from ..classes.libraries import (
 )
 from ..classes.shapes import Field, Shape
 from ..encoding.bulk import convert_run
-from ..encoding.probes import Expected, make_probe
 from ..encoding.serializers import encoder, find_in
 from ..encoding.union_members import map_column, map_instances, map_key, read_members
+from ..evolution.probes import Expected, make_probe
 from ..instances.comparison import find_difference, same
 from ..instances.cycles import allows_cycle, check_tree
 from ..instances.messages import checks_all, warn_once

@@ -14,9 +14,9 @@ from typing import Any, Union
 
 from ..classes.libraries import is_model, is_pydantic, tag_key
 from ..classes.shapes import Field, Shape
-from ..encoding.probes import Expected, Loss
 from ..encoding.record_endings import split_droppable
 from ..encoding.unset_fields import split_unset
+from .probes import Expected, Loss
 from .strict_models import ask_pydantic
 
 

@@ -25,11 +25,11 @@ from ..._runtime.interrupts import raise_interrupt, suppress_unless_interrupt
 from ..classes.contents import extras_of, parts
 from ..classes.libraries import field_names
 from ..classes.shapes import Field, Shape, shape_of_class
-from ..encoding.probes import Expected, Loss
 from ..instances.comparison import same
 from ..instances.messages import LOST
 from .built_instances import built_pairs, call_validator, copy_plain, preview
 from .model_init import class_stand_in
+from .probes import Expected, Loss
 
 _CLASSES = "model", "dataclass", "typed-dict"
 _FIELDS = "model-fields", "dataclass-args", "typed-dict"

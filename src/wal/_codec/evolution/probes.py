@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, TypeVar, Union
 from ..classes.libraries import import_msgspec, tag_key
 from ..classes.shapes import Field, Shape
 from ..classes.stored_names import stored_names
-from .envelopes import envelope_type, lines_decoder
+from ..encoding.envelopes import envelope_type, lines_decoder
 
 Probe = Callable[[bytes], bool]
 
