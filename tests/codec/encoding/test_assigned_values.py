@@ -7,7 +7,7 @@ import pydantic
 import pytest
 
 import wal
-from wal._codec.instances.messages import checks_all
+from wal._codec.wording.messages import checks_all
 
 
 def test_a_value_against_a_constraint_comes_back():

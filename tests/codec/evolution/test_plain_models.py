@@ -14,7 +14,7 @@ from pydantic import BaseModel, Field, create_model
 
 import wal
 from support.random_classes import RandomModels
-from wal._codec.instances.messages import forget_warnings
+from wal._codec.wording.messages import forget_warnings
 
 NEW_FIELDS = [
     (int, 0),

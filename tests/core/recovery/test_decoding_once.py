@@ -104,7 +104,7 @@ def recover(original, path, marker, registry):
     with suppress(FileNotFoundError):
         shutil.rmtree(path)
     shutil.copytree(original, path)
-    wal._codec.instances.messages._warned.clear()
+    wal._codec.wording.messages._warned.clear()
     with warnings.catch_warnings(record=True, action="always") as caught:
         try:
             log, _, state, entries = wal.read_wal(path, marker, registry=registry, sync=False)
@@ -119,7 +119,7 @@ def recover(original, path, marker, registry):
 @pytest.mark.one_quick_case
 @pytest.mark.parametrize("write", [write_damaged, write_forged])
 def test_a_faulty_log_is_recovered_as_without_the_shortcuts(write, tmp_path, monkeypatch):
-    monkeypatch.setattr("wal._codec.instances.messages._warned", {})
+    monkeypatch.setattr("wal._codec.wording.messages._warned", {})
     errors = Counter()
     for seed in range(60):
         rng, original = random.Random(seed), tmp_path / "original"

@@ -42,7 +42,7 @@ from ..encoding.union_members import map_column, map_instances, map_key, read_me
 from ..evolution.probes import Expected, make_probe
 from ..instances.comparison import find_difference, same
 from ..instances.cycles import allows_cycle, check_tree
-from ..instances.messages import checks_all, warn_once
+from ..wording.messages import checks_all, warn_once
 
 _CACHED_HASH = "_attrs_cached_hash"
 

@@ -19,7 +19,7 @@ from ..._runtime.interrupts import raise_interrupt, suppress_unless_interrupt
 from ..classes.libraries import DICTS, field_names, has_root
 from ..classes.shapes import Field, shape_of
 from ..instances.comparison import same
-from ..instances.messages import LOST, warn_once
+from ..wording.messages import LOST, warn_once
 
 
 def read_with_non_arguments(decode: Callable[[bytes], Any], encode: Callable[[Any], bytes], data: bytes) -> Any:

@@ -26,7 +26,7 @@ from ..classes.contents import extras_of, parts
 from ..classes.libraries import field_names
 from ..classes.shapes import Field, Shape, shape_of_class
 from ..instances.comparison import same
-from ..instances.messages import LOST
+from ..wording.messages import LOST
 from .built_instances import built_pairs, call_validator, copy_plain, preview
 from .model_init import class_stand_in
 from .probes import Expected, Loss

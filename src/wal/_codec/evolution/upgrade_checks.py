@@ -14,7 +14,7 @@ from ..classes.libraries import JSON_TYPES, is_model
 from ..classes.shapes import Field, shape_of_class
 from ..exactness.native_bases import decode_whole
 from ..instances.comparison import find_difference, is_same_array
-from ..instances.messages import LOST, Difference, checks_all
+from ..wording.messages import LOST, Difference, checks_all
 from .drift import Plan, refuse_loss
 
 _PURE_FACTORIES = (*JSON_TYPES, tuple, set, frozenset, bytes, bytearray, Decimal, Counter, OrderedDict, deque)

@@ -16,7 +16,7 @@ from ..classes.shapes import names_by_key
 from ..classes.stored_names import Upgrade
 from ..encoding.unset_fields import copy_unset, restore_unset, steps_of
 from ..instances.comparison import find_difference, same
-from ..instances.messages import LOST, Difference
+from ..wording.messages import LOST, Difference
 from .drift import Plan
 
 _Pairs = list[tuple[Any, str, Any]]

@@ -16,9 +16,10 @@ from types import ModuleType
 from typing import Any, get_origin
 
 from ..._runtime.interrupts import suppress_unless_interrupt
-from .libraries import SENTINEL_ADVICE, field_names, is_model
-from .shapes import Shape
-from .unions import blame_union
+from ..classes.libraries import field_names, is_model
+from ..classes.shapes import Shape
+from ..classes.unions import blame_union
+from .advice import SENTINEL_ADVICE
 
 
 def explain_annotations(root: Shape) -> str | None:

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Finding the part of a refused value that is at fault, where the error of a decoder or of ``==`` does not name it."""
 
+from collections.abc import Callable
 from dataclasses import MISSING
 from typing import Any, is_protocol
 
 from ..classes.libraries import INIT_VAR_ADVICE, field_names, is_model, is_pydantic
 from ..classes.shapes import Shape
-from .comparison import same
 from .messages import succeeds
 from .places import place_in, walk
 
@@ -39,7 +39,7 @@ def blame_init_var(root: Shape) -> str | None:
     return None
 
 
-def blame_incomparable(value: Any) -> str | None:
+def blame_incomparable(value: Any, same: Callable[[Any, Any], bool]) -> str | None:
     """Return the cause and its remedy, if a value has a kind of array that cannot be compared, such as a data frame."""
     for path, part in walk(value):
         if hasattr(type(part), "__array__") and not succeeds(lambda each: same(each, each), part):
