@@ -24,18 +24,10 @@ lazy from pydantic import TypeAdapter
 lazy from pydantic_core import ArgsKwargs, ValidationError
 
 from ..._runtime.interrupts import raise_interrupt
-from ..classes.contents import ARRAYS, extra_slots, item_reader
-from ..classes.libraries import (
-    DICTS,
-    JSON_TYPES,
-    SIMPLE,
-    field_names,
-    import_msgspec,
-    is_model,
-    is_pydantic,
-    why_unsupported,
-)
+from ..classes.contents import ARRAYS, DICTS, JSON_TYPES, SIMPLE, extra_slots, item_reader
+from ..classes.libraries import field_names, import_msgspec, is_model, is_pydantic
 from ..classes.shapes import Field, Shape
+from ..classes.support import why_unsupported
 from ..encoding.bulk import convert_run
 from ..encoding.serializers import encoder, find_in
 from ..encoding.union_members import map_column, map_instances, map_key, read_members

@@ -16,7 +16,8 @@ from types import GenericAlias
 from typing import Any, Literal, Union
 from uuid import UUID
 
-from ..classes.libraries import JSON_TYPES, field_names, import_msgspec
+from ..classes.contents import JSON_TYPES
+from ..classes.libraries import field_names, import_msgspec
 from ..classes.shapes import Shape
 from ..encoding.envelopes import bodies_of, envelope_type, lines_decoder, read_envelopes
 

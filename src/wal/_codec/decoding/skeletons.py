@@ -15,7 +15,8 @@ from operator import attrgetter
 from typing import Any, Literal, Union
 from uuid import UUID
 
-from ..classes.libraries import DICTS, JSON_TYPES, import_msgspec, is_pydantic, struct_option
+from ..classes.contents import DICTS, JSON_TYPES
+from ..classes.libraries import import_msgspec, is_pydantic, struct_option
 from ..classes.shapes import Shape
 from ..classes.stored_names import stored_names
 from ..classes.unions import with_args

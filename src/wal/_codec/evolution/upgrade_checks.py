@@ -9,8 +9,8 @@ from functools import partial
 from typing import Any
 
 from ..._runtime.interrupts import suppress_unless_interrupt
-from ..classes.contents import parts
-from ..classes.libraries import JSON_TYPES, is_model
+from ..classes.contents import JSON_TYPES, parts
+from ..classes.libraries import is_model
 from ..classes.shapes import Field, shape_of_class
 from ..exactness.native_bases import decode_whole
 from ..instances.comparison import find_difference, is_same_array

@@ -10,8 +10,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from ..classes.contents import fields_of
-from ..classes.libraries import DICTS, has_root
+from ..classes.contents import DICTS, fields_of
+from ..classes.libraries import has_root
 from ..classes.shapes import names_by_key
 from ..classes.stored_names import Upgrade
 from ..encoding.unset_fields import copy_unset, restore_unset, steps_of

@@ -7,8 +7,8 @@ from functools import lru_cache
 from inspect import isbuiltin
 from typing import Any
 
-from ..classes.contents import parts
-from ..classes.libraries import DICTS, SIMPLE, field_names, is_model
+from ..classes.contents import DICTS, SIMPLE, parts
+from ..classes.libraries import field_names, is_model
 from ..classes.shapes import Shape
 from ..encoding.bulk import convert_run
 from ..instances.comparison import same

@@ -35,8 +35,8 @@ from types import NoneType
 from typing import Any, Generic, Literal, Union
 
 from ..._runtime.interrupts import suppress_unless_interrupt
-from ..classes.contents import extra_slots
-from ..classes.libraries import JSON_TYPES, field_names, import_msgspec, is_model, is_pydantic, struct_option
+from ..classes.contents import JSON_TYPES, extra_slots
+from ..classes.libraries import field_names, import_msgspec, is_model, is_pydantic, struct_option
 from ..classes.shapes import ANY, Field, Shape, shape_of
 from ..encoding.serializers import model_functions
 from ..encoding.union_members import is_exact_member

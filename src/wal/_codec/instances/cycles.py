@@ -19,8 +19,8 @@ from inspect import isabstract
 from itertools import chain
 from typing import Any
 
-from ..classes.contents import ARRAYS, Read, attribute_reader, field_reader, item_reader
-from ..classes.libraries import DICTS, SIMPLE, field_names
+from ..classes.contents import ARRAYS, DICTS, SIMPLE, Read, attribute_reader, field_reader, item_reader
+from ..classes.libraries import field_names
 from ..classes.shapes import Shape
 
 _Readers = Callable[[type], Read | None]

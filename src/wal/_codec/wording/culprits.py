@@ -5,8 +5,9 @@ from collections.abc import Callable
 from dataclasses import MISSING
 from typing import Any, is_protocol
 
-from ..classes.libraries import INIT_VAR_ADVICE, field_names, is_model, is_pydantic
+from ..classes.libraries import field_names, is_model, is_pydantic
 from ..classes.shapes import Shape
+from ..classes.support import INIT_VAR_ADVICE
 from .messages import succeeds
 from .places import place_in, walk
 

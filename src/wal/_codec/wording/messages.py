@@ -9,7 +9,8 @@ from weakref import WeakKeyDictionary
 from ..._runtime.interrupts import suppress_unless_interrupt
 from ..._warnings import warn_caller
 from ..classes.contents import leaves, parts
-from ..classes.libraries import INIT_VAR_ADVICE, field_names, package_of
+from ..classes.libraries import field_names, package_of
+from ..classes.support import INIT_VAR_ADVICE
 from .advice import how_to_declare
 
 LOST: Any = sentinel("LOST")

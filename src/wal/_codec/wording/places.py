@@ -13,8 +13,7 @@ from typing import Any
 
 from ..._errors import RecordTypeError
 from ..._runtime.interrupts import causes
-from ..classes.contents import extras_of, parts
-from ..classes.libraries import DICTS
+from ..classes.contents import DICTS, extras_of, parts
 from ..classes.shapes import shape_of
 from .messages import LOST, Difference, pydantic_details
 
