@@ -26,10 +26,11 @@ lazy from pydantic_core import ArgsKwargs, ValidationError
 from ..._runtime.interrupts import raise_interrupt
 from ..classes.contents import ARRAYS, DICTS, JSON_TYPES, SIMPLE, extra_slots, item_reader
 from ..classes.libraries import field_names, import_msgspec, is_model, is_pydantic
+from ..classes.models import find_in
 from ..classes.shapes import Field, Shape
 from ..classes.support import why_unsupported
 from ..encoding.bulk import convert_run
-from ..encoding.serializers import encoder, find_in
+from ..encoding.serializers import encoder
 from ..encoding.union_members import map_column, map_instances, map_key, read_members
 from ..evolution.probes import Expected, make_probe
 from ..instances.comparison import find_difference, same

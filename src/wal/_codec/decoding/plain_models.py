@@ -13,6 +13,7 @@ from itertools import repeat
 from typing import Any
 
 from ..classes.libraries import is_model
+from ..classes.models import model_parser
 from ..classes.shapes import Shape
 from ..encoding.record_endings import DROPPABLE
 from ..encoding.serializers import model_functions
@@ -31,7 +32,7 @@ def plain_models_reader(plans: Collection[Plan]) -> Callable[[Sequence[bytes]], 
 
 
 def _is_plain(root: Shape) -> bool:
-    if not is_model(root.origin) or not is_plain_schema(model_functions(root.origin)[2], root):
+    if not is_model(root.origin) or not is_plain_schema(model_parser(root.origin)[1], root):
         return False
     if any(each.keeps_other_keys for each in root.walk()) or DROPPABLE in root.names:
         return False  # the first would lose its extras, and the second take the list of droppable fields for a field

@@ -7,10 +7,10 @@ from functools import lru_cache
 from inspect import isbuiltin
 from typing import Any
 
+from ..._runtime.interrupts import suppress_unless_interrupt
 from ..classes.contents import DICTS, SIMPLE, parts
 from ..classes.libraries import field_names, is_model
 from ..classes.shapes import Shape
-from ..encoding.bulk import convert_run
 from ..instances.comparison import same
 
 
@@ -54,7 +54,10 @@ def decode_whole(value: Any, decode: Callable[[], Any]) -> Any:
         if not in_model and native_base(part.__class__).__module__ != "_random":
             raise LostContentsError(type(part))
     for (part, _), (copy, _) in zip(found, _native_parts(back := decode(), False), strict=False):
-        if not (contents := convert_run(list, (_contents(each) for each in (part, copy)))) or not same(*contents):
+        contents = None
+        with suppress_unless_interrupt(Exception):
+            contents = _contents(part), _contents(copy)
+        if contents is None or not same(*contents):
             raise LostContentsError(type(part))
     return back
 

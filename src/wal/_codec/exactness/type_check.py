@@ -37,9 +37,8 @@ from typing import Any, Generic, Literal, Union
 from ..._runtime.interrupts import suppress_unless_interrupt
 from ..classes.contents import JSON_TYPES, extra_slots
 from ..classes.libraries import field_names, import_msgspec, is_model, is_pydantic, struct_option
+from ..classes.models import model_parser
 from ..classes.shapes import ANY, Field, Shape, shape_of
-from ..encoding.serializers import model_functions
-from ..encoding.union_members import is_exact_member
 from ..instances.comparison import is_strict
 from ..instances.time_zones import report_lost_zone
 from .model_schemas import Bounded, shape_of_schema
@@ -93,12 +92,18 @@ def exactness_check(shape: Shape, *, is_msgpack: bool = False, ignores_hooks: bo
 def _model_check(annotated: Shape, ignores_hooks: bool) -> Callable[..., bool]:
     """The check says no once ``model_rebuild`` has given the class another schema than that of its decoder."""
     cls, generator = annotated.origin, _Generator(False, True, ignores_hooks)
-    schema = model_functions(cls)[2]  # ``None`` while an annotation cannot be resolved
+    schema = model_parser(cls)[1]  # ``None`` while an annotation cannot be resolved
     try:
         check = generator.scope[generator.function(shape_of_schema(schema or {}, annotated, ignores_hooks))]
     except RecursionError:  # it leads through a hundred other models
         return lambda *_: False
     return lambda values, depth=0: cls.__pydantic_core_schema__ is schema and check(values, depth)
+
+
+def _is_exact_member(codec: Callable[[], Any], value: Any, depth: int) -> bool:
+    """Return whether a member is known to come back unchanged."""
+    found = codec()._encoders.get(type(value))
+    return found is not None and found[1].is_exact((value,), depth)
 
 
 def may_run_code(root: Shape) -> bool:
@@ -152,7 +157,7 @@ class _Generator:
     def _expand(self, shape: Shape, value: str) -> str:
         cls, args = shape.origin, shape.args
         if shape.codec:  # a member of a union with names is JSON, in MessagePack too
-            return f"{self._constant(is_exact_member)}({self._constant(shape.codec)}, {value}, depth + 1)"
+            return f"{self._constant(_is_exact_member)}({self._constant(shape.codec)}, {value}, depth + 1)"
         if cls is Any:
             return self._expand(_JSON, value)
         if isinstance(shape, Bounded):
