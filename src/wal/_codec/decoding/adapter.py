@@ -33,8 +33,8 @@ from ..encoding.bulk import convert_run
 from ..encoding.serializers import encoder
 from ..encoding.union_members import map_column, map_instances, map_key, read_members
 from ..evolution.probes import Expected, make_probe
-from ..instances.comparison import find_difference, same
-from ..instances.cycles import allows_cycle, check_tree
+from ..exactness.comparison import find_difference, same
+from ..exactness.cycles import allows_cycle, check_tree
 from ..wording.messages import checks_all, warn_once
 
 _CACHED_HASH = "_attrs_cached_hash"

@@ -19,7 +19,7 @@ from ..._runtime.interrupts import raise_interrupt, suppress_unless_interrupt
 from ..classes.contents import DICTS
 from ..classes.libraries import field_names, has_root
 from ..classes.shapes import Field, shape_of
-from ..instances.comparison import same
+from ..exactness.comparison import same
 from ..wording.messages import LOST, warn_once
 
 

@@ -20,7 +20,7 @@ from weakref import WeakKeyDictionary
 
 from ..classes.contents import leaves, parts
 from ..classes.shapes import Field
-from ..instances.comparison import same
+from ..exactness.comparison import same
 
 _OUTSIDE = re.compile(
     r"""

@@ -25,7 +25,7 @@ from ..._runtime.interrupts import raise_interrupt, suppress_unless_interrupt
 from ..classes.contents import extras_of, parts
 from ..classes.libraries import field_names
 from ..classes.shapes import Field, Shape, shape_of_class
-from ..instances.comparison import same
+from ..exactness.comparison import same
 from ..wording.messages import LOST
 from .built_instances import built_pairs, call_validator, copy_plain, preview
 from .model_init import class_stand_in

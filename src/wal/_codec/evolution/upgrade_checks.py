@@ -12,8 +12,8 @@ from ..._runtime.interrupts import suppress_unless_interrupt
 from ..classes.contents import JSON_TYPES, parts
 from ..classes.libraries import is_model
 from ..classes.shapes import Field, shape_of_class
+from ..exactness.comparison import find_difference, is_same_array
 from ..exactness.native_bases import decode_whole
-from ..instances.comparison import find_difference, is_same_array
 from ..wording.messages import LOST, Difference, checks_all
 from .drift import Plan, refuse_loss
 

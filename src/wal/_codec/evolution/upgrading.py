@@ -15,7 +15,7 @@ from ..classes.libraries import has_root
 from ..classes.shapes import names_by_key
 from ..classes.stored_names import Upgrade
 from ..encoding.unset_fields import copy_unset, restore_unset, steps_of
-from ..instances.comparison import find_difference, same
+from ..exactness.comparison import find_difference, same
 from ..wording.messages import LOST, Difference
 from .drift import Plan
 

@@ -1,1 +1,1 @@
-"""Will this value come back unchanged? What its types prove, and what no comparison would notice."""
+"""Will this value come back unchanged? What its types prove, how its copy differs, and what it has twice."""

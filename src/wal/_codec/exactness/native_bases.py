@@ -11,7 +11,7 @@ from ..._runtime.interrupts import suppress_unless_interrupt
 from ..classes.contents import DICTS, SIMPLE, parts
 from ..classes.libraries import field_names, is_model
 from ..classes.shapes import Shape
-from ..instances.comparison import same
+from .comparison import same
 
 
 class LostContentsError(TypeError):

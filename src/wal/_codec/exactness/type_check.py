@@ -39,10 +39,10 @@ from ..classes.contents import JSON_TYPES, extra_slots
 from ..classes.libraries import field_names, import_msgspec, is_model, is_pydantic, struct_option
 from ..classes.models import model_parser
 from ..classes.shapes import ANY, Field, Shape, shape_of
-from ..instances.comparison import is_strict
-from ..instances.time_zones import report_lost_zone
+from .comparison import is_strict
 from .model_schemas import Bounded, shape_of_schema
 from .native_bases import native_base
+from .time_zones import report_lost_zone
 
 _MAX_DEPTH = 40  # parsers limit the depth, as they do the digits of an int
 

@@ -26,7 +26,7 @@ import wal.aio
 from support.either_api import done, entered
 from support.processes import in_child
 from wal._codec.classes.shapes import shape_of
-from wal._codec.instances.cycles import CycleError, allows_cycle, check_tree
+from wal._codec.exactness.cycles import CycleError, allows_cycle, check_tree
 from wal._machine.state import default_codec
 from wal._machine.state.default_codec import StateCodec
 

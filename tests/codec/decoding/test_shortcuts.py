@@ -20,7 +20,7 @@ import pytest
 
 import wal
 from support.random_classes import BERLIN, KEYS, KINDS, VALID, RandomClasses, assert_same
-from wal._codec.instances.comparison import strict_comparison
+from wal._codec.exactness.comparison import strict_comparison
 
 RAW = b'1 0 2 1.0 0.5 1e400 18446744073709551616 "1" "1.10" "a" "red" "YWJj" "2025-01-01" "2025-01-01T00:00:00+01:00"'
 RAW += b' true null [] [1,"a"] [1,0.5] {} {"1":1}'

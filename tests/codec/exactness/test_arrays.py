@@ -12,7 +12,7 @@ import pydantic
 import pytest
 
 import wal
-from wal._codec.instances.comparison import is_same_array
+from wal._codec.exactness.comparison import is_same_array
 
 np = pytest.importorskip("numpy")
 
