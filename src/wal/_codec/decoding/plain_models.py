@@ -18,13 +18,13 @@ from ..classes.shapes import Shape
 from ..encoding.record_endings import DROPPABLE
 from ..encoding.serializers import model_functions
 from ..encoding.unset_fields import Endings, read_alike, read_unset
-from ..evolution.drift import Plan, with_doubtful_defaults
+from ..evolution.drift import PlanView, with_doubtful_defaults
 from ..exactness.model_schemas import is_plain_schema
 
 _Decode = Callable[[bytes], Any]
 
 
-def plain_models_reader(plans: Collection[Plan]) -> Callable[[Sequence[bytes]], list[Any]] | None:
+def plain_models_reader(plans: Collection[PlanView]) -> Callable[[Sequence[bytes]], list[Any]] | None:
     """If all classes are plain, return a function that decodes a run. It may raise, or return nothing."""
     if not all(_is_plain(plan.shape) for plan in plans):
         return None

@@ -15,12 +15,12 @@ from ..classes.shapes import Field, shape_of_class
 from ..exactness.comparison import find_difference, is_same_array
 from ..exactness.native_bases import decode_whole
 from ..wording.messages import LOST, Difference, checks_all
-from .drift import Plan, refuse_loss
+from .drift import PlanView, refuse_loss
 
 _PURE_FACTORIES = (*JSON_TYPES, tuple, set, frozenset, bytes, bytearray, Decimal, Counter, OrderedDict, deque)
 
 
-def check_omitted_fields(plan: Plan, old: Any, new: Any, record: Any, data: bytes) -> None:
+def check_omitted_fields(plan: PlanView, old: Any, new: Any, record: Any, data: bytes) -> None:
     """
     Refuse a record that has a default in place of a stored value.
 
@@ -57,7 +57,7 @@ def _omitted(old: Any, new: Any, value: Any) -> Iterator[tuple[Any, Field, Any]]
                 yield from _omitted(old[key], new[new_key], getattr(value, field.name, None))
 
 
-def _is_reset(plan: Plan, field: Field, stored: Any, value: Any) -> bool:
+def _is_reset(plan: PlanView, field: Field, stored: Any, value: Any) -> bool:
     """Return whether an omitted field, which now has ``value``, has lost what was stored in it."""
     if not _has_kept_default(field, value):
         return False
@@ -75,7 +75,7 @@ def _has_kept_default(field: Field, value: Any) -> bool:
     return is_same_array(value, default := field.default()) or bool(value == default)
 
 
-def check_raw_json(plan: Plan, record: Any, data: bytes) -> None:
+def check_raw_json(plan: PlanView, record: Any, data: bytes) -> None:
     """Refuse a record that an upgrade has built if it holds parsed JSON where its class declares another type."""
     if is_model(plan.cls):
         return  # its constructor converts the fields

@@ -17,7 +17,7 @@ from ..classes.stored_names import Upgrade
 from ..encoding.unset_fields import copy_unset, restore_unset, steps_of
 from ..exactness.comparison import find_difference, same
 from ..wording.messages import LOST, Difference
-from .drift import Plan
+from .drift import PlanView
 
 _Pairs = list[tuple[Any, str, Any]]
 """For each part of a given container: its key, the step to it in the decoded value, and what was decoded there."""
@@ -31,7 +31,7 @@ class _Tracer:
     value: Any
 
 
-def decode_upgraded(plan: Plan, upgrade: Upgrade, body: bytes, new: Any, data: bytes, paths: Set[str]) -> Any:
+def decode_upgraded(plan: PlanView, upgrade: Upgrade, body: bytes, new: Any, data: bytes, paths: Set[str]) -> Any:
     """Decode ``new``, which ``upgrade`` has made of ``body`` and its unset ``paths``. ``data`` is its JSON."""
     value, unset = plan.read(data), set()
     if paths and plan.has_models:
