@@ -23,9 +23,9 @@ import pytest
 
 import wal
 from support.commands import run
+from support.pages import EXAMPLES
 from support.waiting import wait_until
 
-EXAMPLES = Path(__file__).parents[1] / "examples"
 KILLS = pytest.mark.posix("kills a process group")
 
 
@@ -37,7 +37,7 @@ def _in_an_empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
 @contextmanager
 def running(*arguments: object, output: str = "output.txt") -> Iterator[subprocess.Popen[bytes]]:
     """Run Python with an example until the block ends, and then kill it and its children."""
-    environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(EXAMPLES), *sys.path])}
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
     with open(output, "ab") as file:
         command = [sys.executable, *map(str, arguments)]
         process = subprocess.Popen(command, env=environment, stdout=file, start_new_session=True)
@@ -95,7 +95,7 @@ def test_every_email_that_the_web_service_has_accepted_is_sent() -> None:
     with socket.create_server(("localhost", 0)) as free:
         port = free.getsockname()[1]
     server = "-m", "uvicorn", "web_jobs:app", "--workers", 3, "--port", port, "--log-level", "critical"
-    worker = EXAMPLES / "web_jobs.py"
+    worker = EXAMPLES["web_jobs.py"]
     client = httpx.Client()
 
     def accepts(number: int) -> bool:
@@ -140,13 +140,13 @@ def test_every_order_reaches_the_database_and_the_warehouse() -> None:
             return database.execute("SELECT * FROM orders").fetchall()
 
     for most in 8, 20:
-        with running(EXAMPLES / "deliver.py", "database"):
+        with running(EXAMPLES["deliver.py"], "database"):
             wait_until(lambda most: len(saved()) >= most, most)
     assert sorted(saved()) == [(f"key-{number:02}", "lamp", number) for number in range(1, 21)]
 
     with Service() as warehouse:
         for _ in range(3):  # it ends at the first error, which is every third call
-            command = [sys.executable, str(EXAMPLES / "deliver.py"), "warehouse", warehouse.url]
+            command = [sys.executable, str(EXAMPLES["deliver.py"]), "warehouse", warehouse.url]
             subprocess.run(command, stderr=subprocess.DEVNULL)
         assert [path for path, _ in warehouse.accepted] == [f"/orders/key-{number:02}" for number in range(1, 7)]
 
@@ -162,7 +162,7 @@ def test_a_log_is_shipped_in_batches_without_gaps() -> None:
 
     with Service() as service:
         for most in 1, 1001, 3000:
-            with running(EXAMPLES / "ship.py", service.url):
+            with running(EXAMPLES["ship.py"], service.url):
                 wait_until(lambda most: len(shipped()) >= most, most)
         assert shipped() == [f"event {number}" for number in range(1, 3001)]
 
@@ -187,7 +187,7 @@ def test_an_absent_collector_costs_no_spans() -> None:
         scopes = [scope for request in requests for spans in request.resource_spans for scope in spans.scope_spans]
         return [span.name for scope in scopes for span in scope.spans]
 
-    with Service() as collector, running(EXAMPLES / "telemetry.py", f"{collector.url}/v1/traces"):
+    with Service() as collector, running(EXAMPLES["telemetry.py"], f"{collector.url}/v1/traces"):
         wait_until(lambda: len(names()) >= 100)
         assert names() == [f"order {number}" for number in range(100)]
 
@@ -195,7 +195,7 @@ def test_an_absent_collector_costs_no_spans() -> None:
 @pytest.mark.slow(everywhere=True)
 def test_a_log_is_read_after_its_types_have_changed() -> None:
     for program, output in ("bank.py", ""), ("bank_later.py", "{'ada': 350, 'bob': 50}\n"):
-        assert subprocess.check_output([sys.executable, EXAMPLES / program], text=True) == output
+        assert subprocess.check_output([sys.executable, EXAMPLES[program]], text=True) == output
 
 
 SELLER = """

@@ -26,7 +26,7 @@ with pytest.MonkeyPatch.context() as patch:
 
 
 def test_every_class_that_the_manual_instantiates_has_a_signature():
-    paths = [ROOT / "README.md", *ROOT.glob("docs/*.md"), *ROOT.glob("examples/*.py")]
+    paths = [ROOT / "README.md", *ROOT.glob("docs/*.md"), *ROOT.glob("examples/**/*.py")]
     text = "".join(path.read_text("utf-8") for path in paths)
     names = set(re.findall(r"\bwal\.(?:aio\.|stores\.|testing\.)?[A-Z]\w+(?=\()", text))
     classes = {cls for cls in map(resolve_name, names) if not issubclass(cls, Exception)}

@@ -14,8 +14,7 @@ import httpx
 import pytest
 
 import wal
-
-ROOT = Path(__file__).parents[1]
+from support.pages import EXAMPLES, ROOT
 
 
 @pytest.fixture(autouse=True)
@@ -44,7 +43,7 @@ def run_example(monkeypatch):
     def run(command):
         monkeypatch.setattr(sys, "argv", command.split())
         with suppress(SystemExit):
-            runpy.run_path(str(ROOT / "examples" / sys.argv[0]), run_name="__main__")
+            runpy.run_path(str(EXAMPLES[sys.argv[0]]), run_name="__main__")
 
     monkeypatch.setattr(wal.Consumer, "poll", poll_or_exit)
     return run

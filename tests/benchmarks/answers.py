@@ -1,5 +1,5 @@
 """
-The memory that the owner in ``examples/shop_owner.py`` needs for each answer that it remembers.
+The memory that the owner in ``examples/web/shop_owner.py`` needs for each answer that it remembers.
 
 Run ``python -m benchmarks.answers`` in ``tests/``. The figures come from ``tracemalloc``, and include a short reply.
 """
@@ -13,7 +13,7 @@ from uuid import uuid4
 
 import wal
 
-sys.path.insert(0, str(Path(__file__).parents[2] / "examples"))
+sys.path.insert(0, str(Path(__file__).parents[2] / "examples/web"))
 
 from machine_socket import Answered
 from shop_owner import CODEC, Shop, apply

@@ -1,5 +1,5 @@
 """
-Four processes sell from one stock: through the owner in ``examples/shop_owner.py``, and in a sqlite3 database.
+Four processes sell from one stock: through the owner in ``examples/web/shop_owner.py``, and in a sqlite3 database.
 
 Run ``python -m benchmarks.several_writers`` in ``tests/``. It needs Linux, a C compiler and two minutes.
 The same four processes use both subjects, in alternating windows, and their threads never pause within a window.
@@ -100,7 +100,7 @@ def create_database(path):
 
 
 def start(stack, directory, library, call):
-    paths = os.pathsep.join(str(ROOT / name) for name in ["src", "tests", "examples"])
+    paths = os.pathsep.join(str(ROOT / name) for name in ["src", "tests", "examples/web"])
     environment = {**os.environ, "PYTHONPATH": paths, "LD_PRELOAD": str(library), "SHOP": "shop"}
     command = [sys.executable, "-c", f"from benchmarks.several_writers import own, write; {call}"]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}

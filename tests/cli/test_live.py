@@ -342,7 +342,7 @@ def test_prometheus_gets_the_live_numbers(tmp_path: Path) -> None:
     assert f'wal_last_index{{log="{name}"}} 3.0\n' in text
     assert f'wal_consumer_lag{{consumer="mail",log="{name}"}} 3.0\n' in text
     assert f'wal_fsync_duration_seconds_bucket{{le="+Inf",log="{name}"}} 1.0\n' in text
-    dashboard = (Path(__file__).parents[2] / "examples" / "grafana.json").read_text()
+    dashboard = (Path(__file__).parents[2] / "examples/modules/grafana.json").read_text()
     for metric in re.findall(r"\bwal_\w+", dashboard):
         assert f"\n{metric}{{" in text, metric
 

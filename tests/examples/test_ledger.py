@@ -1,4 +1,4 @@
-"""``examples/ledger.py`` keeps every acknowledged write when it is killed."""
+"""``examples/programs/ledger.py`` keeps every acknowledged write when it is killed."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""``examples/ledger_later.py`` continues the log of ``examples/ledger.py``."""
+"""``examples/programs/ledger_later.py`` continues the log of ``examples/programs/ledger.py``."""
 
 from contextlib import closing
 from decimal import Decimal

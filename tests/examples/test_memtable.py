@@ -1,4 +1,4 @@
-"""``examples/memtable.py``, the manual's log for a memtable."""
+"""``examples/modules/memtable.py``, the manual's log for a memtable."""
 
 import json
 import os

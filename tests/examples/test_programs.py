@@ -17,8 +17,7 @@ import pytest
 
 import wal
 from support.interrupts import interrupted_after
-
-EXAMPLES = Path(__file__).parents[2] / "examples"
+from support.pages import EXAMPLES
 
 
 @pytest.mark.parametrize(
@@ -35,13 +34,35 @@ def test_a_program_runs(program: str, messages: str, tmp_path: Path) -> None:
         pytest.skip("etcd is missing (on Debian: apt-get install etcd-server)")
     if program == "etcd_cluster":
         pytest.importorskip("grpc")
-    command = [sys.executable, "-W", "error", str(EXAMPLES / f"{program}.py")]
+    command = [sys.executable, "-W", "error", str(EXAMPLES[f"{program}.py"])]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
 
     assert done.returncode == 0
     assert re.fullmatch(messages, done.stderr)
     assert done.stdout
     assert list(tmp_path.iterdir()) == []
+
+
+LOAD = """
+import runpy, sys
+for name in sys.argv[1:]:
+    sys.argv = [name]
+    try:
+        runpy.run_path(name)
+    except SystemExit as exit:
+        assert "usage" in str(exit)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("folder", sorted({path.parent for path in EXAMPLES.values()}), ids=lambda path: path.name)
+def test_an_example_needs_no_file_outside_its_own_folder(folder, tmp_path):
+    names = [name for name, path in EXAMPLES.items() if path.parent == folder]
+    for name in names:
+        shutil.copy(EXAMPLES[name], tmp_path)
+    command = [sys.executable, "-E", "-c", LOAD, *names]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
 
 
 def test_the_key_value_store_recovers_from_a_snapshot_after_purging(path):
@@ -75,7 +96,7 @@ def run_example(tmp_path, monkeypatch):
 
     def run(command):
         monkeypatch.setattr(sys, "argv", command.split())
-        runpy.run_path(str(EXAMPLES / sys.argv[0]), run_name="__main__")
+        runpy.run_path(str(EXAMPLES[sys.argv[0]]), run_name="__main__")
 
     return run
 

@@ -1,4 +1,4 @@
-"""``examples/raft_storage.py`` against a model of a Raft node's durable state, across simulated power cuts."""
+"""``examples/modules/raft_storage.py`` against a model of a Raft node's durable state, across simulated power cuts."""
 
 from collections import Counter
 from contextlib import closing

@@ -1,4 +1,4 @@
-"""``examples/syncobj_journal.py`` behaves like PySyncObj's own journal, and carries a real cluster through kills."""
+"""``examples/modules/syncobj_journal.py`` behaves like PySyncObj's journal, and carries a cluster through kills."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""``examples/web_hall.py`` behind real servers: killed, upgraded, rolled back, deployed twice, and reloaded."""
+"""``examples/web/web_hall.py`` behind real servers: killed, upgraded, rolled back, deployed twice, and reloaded."""
 
 import os
 import signal
@@ -18,7 +18,7 @@ from support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.posix("passes a socket to a server, and signals it")]
 
-EXAMPLE = (Path(__file__).parents[2] / "examples" / "web_hall.py").read_text()
+EXAMPLE = (Path(__file__).parents[2] / "examples/web/web_hall.py").read_text()
 
 
 def edited(*replacements):

@@ -1,9 +1,10 @@
-"""The code that the manual prints, for tests that run it."""
+"""The code that the manual prints, and the examples, for tests that run them."""
 
 import re
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
+EXAMPLES = {path.name: path for path in sorted((ROOT / "examples").rglob("*.py"))}
 
 
 def printed(page, text):
