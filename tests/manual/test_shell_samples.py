@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 PAGES = [*ROOT.glob("*.md"), *(page for top in ("docs", "examples", "tests") for page in (ROOT / top).rglob("*.md"))]
 
 SAMPLE = re.compile(r"^[ >]*```(sh|bash|zsh|shell|console|text)\n(.*?)^[ >]*```", re.DOTALL | re.MULTILINE)

@@ -17,7 +17,7 @@ import wal
 import wal.aio
 from wal._machine.machine import MachineOptions
 
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 
 with pytest.MonkeyPatch.context() as patch:
     patch.syspath_prepend(ROOT / "docs/_ext")

@@ -21,7 +21,7 @@ from support.pages import printed
 
 pytestmark = [pytest.mark.slow, pytest.mark.posix("the pages' commands are for a POSIX shell")]
 
-DOCS = Path(__file__).parents[1] / "docs"
+DOCS = Path(__file__).parents[2] / "docs"
 SECTION = "Deploying a change"
 
 SERVICE = """
