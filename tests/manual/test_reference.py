@@ -7,7 +7,6 @@ import re
 import subprocess
 import sys
 from annotationlib import Format
-from pathlib import Path
 from pkgutil import resolve_name
 from textwrap import dedent
 
@@ -15,9 +14,9 @@ import pytest
 
 import wal
 import wal.aio
+from support.pages import ROOT
+from wal._core.options import Settings
 from wal._machine.machine import MachineOptions
-
-ROOT = Path(__file__).parents[2]
 
 with pytest.MonkeyPatch.context() as patch:
     patch.syspath_prepend(ROOT / "docs/_ext")
@@ -91,6 +90,13 @@ def test_the_tree_of_errors_shows_every_error_with_its_bases():
         return {cls for cls in error.__mro__ if cls in errors or cls.__module__ == "builtins"}
 
     assert drawn == {error: visible_bases(error) for error in errors}
+
+
+def test_the_table_of_options_has_every_option_with_its_default():
+    section = (ROOT / "docs/wal.md").read_text("utf-8").partition("\n## Options\n")[2].partition("\n## ")[0]
+    rows = re.findall(r"^\| `(\w+)` \| `(.+?)` \|", section, re.MULTILINE)
+    assert [name for name, _ in rows] == [*wal.Options.__annotations__]
+    assert vars(Settings(**{name: ast.literal_eval(default) for name, default in rows})) == vars(Settings())
 
 
 def test_the_example_of_the_state_machine_runs_and_remembers(tmp_path):
