@@ -92,6 +92,13 @@ def test_the_tree_of_errors_shows_every_error_with_its_bases():
     assert drawn == {error: visible_bases(error) for error in errors}
 
 
+def test_the_reference_opens_with_the_names_that_the_record_programs_use():
+    readme = (ROOT / "README.md").read_text("utf-8").partition("\n## Let a state machine")[0]
+    used = set(re.findall(r"\bwal\.(\w+)", readme + (ROOT / "docs/custom-format.md").read_text("utf-8")))
+    opening = (ROOT / "docs/api/index.rst").read_text("utf-8").partition("\nAll names by subject\n")[0]
+    assert {"read_wal", "SnapshotData"} <= used & {*wal.__all__} <= {*re.findall(r":\w+:`(\w+)`", opening)}
+
+
 def test_the_table_of_options_has_every_option_with_its_default():
     section = (ROOT / "docs/wal.md").read_text("utf-8").partition("\n## Options\n")[2].partition("\n## ")[0]
     rows = re.findall(r"^\| `(\w+)` \| `(.+?)` \|", section, re.MULTILINE)
