@@ -2,12 +2,15 @@
 
 import base64
 import copy
+import enum
 import logging.handlers
 import pickle
 import queue
 import shutil
-from dataclasses import make_dataclass
+from dataclasses import field, make_dataclass
+from datetime import date
 from pathlib import Path
+from typing import Annotated, Literal
 
 import attrs
 import pydantic
@@ -382,3 +385,63 @@ class TestConsumerOfAnUnsyncedLog:
         append_and_consume(disk := consume_unsynced_values(how))
         wal.remove_consumer(EVENTS, "mailer", fs=disk)
         assert append_and_consume(disk) == LATER + LATER
+
+
+# ------------------------------------------------------------------------------------------- changes of a class
+
+
+def test_an_upgrade_that_sets_a_new_field_never_runs_its_default_factory():
+    old = define("dataclass", "Invoice", cents=int)
+    new = make_dataclass("Invoice", [("cents", int), ("due", date, field(default_factory=pytest.fail))])
+    new = wal.stored_as("Invoice.2", upgrades={"Invoice": lambda old: {"due": "2020-01-31", **old}})(new)
+    assert wal.JSON(new).decode(wal.JSON(old).encode(old(5))) == new(5, date(2020, 1, 31))
+
+
+def test_an_upgrade_that_tags_the_old_members_of_a_union_keeps_their_classes():
+    def member(name, **fields):
+        return pydantic.create_model(name, kind=(Literal[name], name), **fields)
+
+    def tag(old):
+        return {"line": {"kind": "Note" if "text" in old["line"] else "Charge", **old["line"]}}
+
+    plain_charge = define("model", "Charge", cents=int)
+    old = define("model", "Booked", line=plain_charge | define("model", "Note", text=str))
+    charge = member("Charge", cents=int)
+    union = member("Refund", cents=int) | charge | member("Note", text=str)
+    new = define("model", "Booked", line=Annotated[union, pydantic.Discriminator("kind")])
+    new = wal.stored_as("Booked.2", upgrades={"Booked": tag})(new)
+    assert wal.JSON(new).decode(wal.JSON(old).encode(old(line=plain_charge(cents=5)))).line == charge(cents=5)
+
+
+def test_an_upgrade_that_removes_the_name_keeps_the_last_member_of_a_union():
+    card = make_dataclass("Card", [("number", str, "")])
+    old = define("dataclass", "Paid", method=card | define("dataclass", "Cheque", bank=str))
+    upgrades = {"Paid": lambda old: {"method": old["method"]["Card"]}}
+    new = wal.stored_as("Paid.2", upgrades=upgrades, droppable=True)(define("dataclass", "Paid", method=card))
+    assert wal.JSON(new).decode(wal.JSON(old).encode(old(card("4242")))).method == card("4242")
+
+
+class Lenient(enum.Enum):
+    @classmethod
+    def _missing_(cls, value):
+        return cls.UNKNOWN
+
+
+@pytest.mark.parametrize(("version", "expected"), [(0, "UNKNOWN"), (1, "REFUNDED")])
+def test_a_new_version_keeps_a_new_member_of_a_lenient_enum_through_a_rollback(path, version, expected):
+    def run_release(names, version):
+        status = Lenient("Status", {name: name for name in names})
+        state = define("dataclass", "Orders", statuses=list[status])([])
+        event = define("dataclass", "Changed", status=status)
+
+        def apply(orders, event):
+            orders.statuses.append(event.status)
+
+        with wal.StateMachine(path, apply, state, codec=wal.JSON(event), version=version) as machine:
+            machine.update(event(status[names[-1]]))
+            machine.snapshot()
+            return machine.state.statuses[0].name
+
+    run_release(["UNKNOWN", "PAID", "REFUNDED"], version)
+    run_release(["UNKNOWN", "PAID"], 0)
+    assert run_release(["UNKNOWN", "PAID", "REFUNDED"], version) == expected
