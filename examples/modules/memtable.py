@@ -1,4 +1,8 @@
-"""The write path of an LSM store: a log protects the memtable, and a snapshot's marker names the flushed tables."""
+"""
+The write path of an LSM store: a log protects the memtable, and a snapshot's marker names the flushed tables.
+
+Make a table durable before you call ``save_snap``, and delete it once neither of the two newest markers names it.
+"""
 
 import json
 import os

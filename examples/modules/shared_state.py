@@ -4,6 +4,8 @@ A stock count that any number of processes read and change. Each one has a copy,
 A change never touches the counts directly. It comes back through the log like any other value, so a failed append
 leaves the copy correct. Snapshots take a file lock, because a ``Snapshotter`` allows only one writer at a time. They
 are in the log's directory, so a backup includes them.
+
+Create one ``Stock`` in each process, after any fork.
 """
 
 import json

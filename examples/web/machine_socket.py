@@ -13,6 +13,12 @@ and why the owner can be killed at any moment. For this, the machine needs three
 - an ``apply`` that passes each ``Answered`` to ``remember``.
 
 A machine with ``registry=`` registers ``AnsweredEntry`` instead, and passes that class to ``serve``.
+
+The answers are part of the state, so an existing machine needs a new ``version``. They are events too, which code that
+reads ``events()`` must skip.
+
+Have a supervisor restart the owner: ``serve`` exits if the log fails, and returns on SIGTERM. Deploy new code to the
+clients first. Their calls to a new transaction raise ``RuntimeError`` until you deploy the owner.
 """
 
 import asyncio
