@@ -5,7 +5,15 @@ Run ``python print_state.py MODULE:FUNCTION DIRECTORY`` beside the module. The f
 other log. It returns a ``StateMachine``, or the state itself, such as a tuple of a storage's hard state and your data.
 
 The function opens a temporary copy of the directory, so whatever it saves cannot affect the other release. The log
-must not change while it is copied. For a running service, first make a copy with ``wal copy``.
+must not change while it is copied. For a running service, first make a copy with ``wal copy``. Here the running
+release is in ``../running``::
+
+    wal copy bank frozen &&
+    ../running/.venv/bin/python ../running/print_state.py service:open_bank frozen > before.txt &&
+    python print_state.py service:open_bank frozen > after.txt &&
+    diff before.txt after.txt
+
+The comparison misses a unit that you forgot to convert, the order of a dict, and entries that a loaded snapshot covers.
 
 Each value gets a line with its path. Sets and dicts are sorted, since their order can differ between processes, but an
 ``OrderedDict`` keeps its order. An object is printed once for each path to it, which is slow for a dense graph.

@@ -1,19 +1,17 @@
-"""The manual's recipe for snapshots on a plain ``WAL``, exactly as it is printed, with a crash at every step."""
+"""``examples/programs/counter.py``, the recipe for snapshots on a plain ``WAL``, with a crash at every step."""
 
 import builtins
 import logging
-import re
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 import wal
 from crash.crashes import Watch
+from support.pages import EXAMPLES
 from wal.testing import SimulatedDisk
 
-PAGE = Path(__file__).parents[2] / "docs" / "storage.md"
-RECIPE = re.search(r"## Snapshots on a plain.*?```python\n(.*?)```", PAGE.read_text("utf-8"), re.DOTALL)[1]
+RECIPE = EXAMPLES["counter.py"].read_text("utf-8")
 PATH = SimulatedDisk.top / "counter"
 
 

@@ -1,4 +1,4 @@
-"""``print_state.py``, and the commands of "Comparing the states" in evolution.md as the page prints them."""
+"""``print_state.py``, and the commands that its docstring prints."""
 
 import enum
 import os
@@ -21,7 +21,6 @@ import pydantic
 import pytest
 
 import wal
-from support.pages import ROOT
 
 SERVICE = """
 import enum
@@ -107,8 +106,7 @@ def compare(tmp_path, monkeypatch):
     monkeypatch.chdir(new)
     monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{Path(sys.executable).parent}", prepend=os.pathsep)
     subprocess.run([running / ".venv/bin/python", "-c", FILL], check=True)
-    page = (ROOT / "docs/evolution.md").read_text("utf-8")
-    [commands] = re.findall(r"### Comparing the states.*?```sh\n(.*?)```", page, re.DOTALL)
+    [commands] = re.findall(r"::\n\n((?:    .*\n)+)", print_state.__doc__)
 
     def compare(changes):
         service = SERVICE

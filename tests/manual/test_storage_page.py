@@ -25,7 +25,7 @@ def programs():
     for old, new in WITH_SETS.items():
         assert old in page
         page = page.replace(old, new)
-    small, large, streamed, _ = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+    small, large, streamed = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     classes = small.partition("registry =")[0]
     return [small, classes + large + "storage.close()\n", classes + large + streamed]
 
