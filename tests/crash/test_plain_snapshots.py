@@ -2,6 +2,7 @@
 
 import builtins
 import logging
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest

@@ -96,7 +96,7 @@ def test_each_shipped_event_has_its_own_key(run_example, monkeypatch):
 
 def outbox_recipe():
     """Return the recipe's definitions, and the block that saves and delivers one message."""
-    [code] = re.findall(r"### An outbox.*?```python\n(.*?)```", (ROOT / "docs/recipes.md").read_text("utf-8"), re.S)
+    [code] = re.findall(r"## An outbox.*?```python\n(.*?)```", (ROOT / "docs/recipes.md").read_text("utf-8"), re.S)
     start = code.index("with wal.StateMachine")
     page = {"__name__": __name__, "wal": wal, "dataclass": dataclass, "field": field}
     exec(code[:start], page)

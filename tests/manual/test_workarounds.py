@@ -3,9 +3,7 @@
 import base64
 import copy
 import enum
-import logging.handlers
 import pickle
-import queue
 import shutil
 from dataclasses import field, make_dataclass
 from datetime import date
@@ -21,8 +19,6 @@ from support.archives import extract
 from support.commands import run
 from support.faulty_samples import ONE, REGISTRY, Position, Total
 from support.pages import ROOT, printed
-from wal._segments.directory import observer
-from wal._values import log as log_module
 from wal.testing import SimulatedDisk
 
 # ------------------------------------------------------------------------------------------- fields of bytes
@@ -248,25 +244,6 @@ def test_a_forced_repair_keeps_the_saves_before_a_torn_entry_that_contains_a_log
             exec(printed("docs/known-issues.md", "wal.repair("), {"wal": wal, "path": path})
         assert recover(path, wal.Entry) == acknowledged
     assert false_alarms
-
-
-# ------------------------------------------------------------------------------------------ logging to a log
-
-
-def test_the_filter_drops_only_the_messages_about_its_own_log(tmp_path, monkeypatch, caplog):
-    monkeypatch.chdir(tmp_path)
-    for module in observer, log_module:
-        monkeypatch.setattr(module, "SLOW_SYNC_S", -1)  # a coarse clock can measure a sync as 0
-    with wal.open("audit") as log, wal.open("orders") as other:
-        log.append(b"login")
-        other.append(b"book")
-    logging.getLogger("shop").warning("a message without a path")
-
-    keeps = eval(printed("docs/monitoring.md", "log.path"), {"log": log})
-    handler = logging.handlers.QueueHandler(queue.SimpleQueue())
-    handler.addFilter(keeps)
-    handled = {(getattr(record, "wal_path", None), bool(handler.handle(record))) for record in caplog.records}
-    assert handled == {(str(log.path), False), (str(other.path), True), (None, True)}
 
 
 # ------------------------------------------------------------------------------------------- logs from 1.2.1

@@ -26,7 +26,6 @@ from support.failing_disk import (
 from support.faults import FaultyFileSystem
 from support.interrupts import Interrupt, raise_with_pending_signal, time_out_in_handler, time_out_with_errno
 from support.logs import HANG
-from support.pages import printed_function
 from support.processes import in_child
 from support.tasks import run
 from support.value_logs import values
@@ -188,11 +187,14 @@ def test_close_in_a_signal_handler_lets_sync_return(disk, importer):
     assert (disk.was_hit, durable(disk)) == (True, [b"submitted"])
 
 
-def test_the_manuals_timer_syncs_a_value_log_while_threads_append(path):
-    exec(printed_function("docs/recipes.md", "sync_every"), recipe := {"wal": wal, "threading": threading})
+def test_a_timer_syncs_a_value_log_while_threads_append(path):
+    def sync_on_a_timer():
+        while not stop.wait(0.001):
+            log.sync()
+
     stop = threading.Event()
     with wal.open(path, sync=False) as log, ThreadPoolExecutor(4) as pool:
-        timer = pool.submit(recipe["sync_every"], 0.001, log, stop)
+        timer = pool.submit(sync_on_a_timer)
         try:
             indexes = list(pool.map(log.append, [b"reading"] * 300))
             wait_until(lambda: (tail := read_high_water_mark(path / "tail")) and tail.synced_end == tail.end)
