@@ -146,3 +146,23 @@ def test_a_field_that_a_members_own_upgrade_fills_is_set(memory):
     fill = wal.stored_as("Member.2", upgrades={"Member": lambda old: {**old, "x": "5"}})
     new = upgraded(memory, release(lambda cls: cls), release(fill), dict)
     assert new.content.model_dump(exclude_unset=True) == {"name": "Ada", "x": 5}
+
+
+@pytest.mark.parametrize("name", ["email", "x"])
+def test_a_field_that_is_added_again_in_place_is_set(memory, name):
+    def upgrade(old):
+        old["content"][name] = old["content"].pop(name)
+        return old
+
+    state = state_of(Patch, ada())
+    assert upgraded(memory, state, state, upgrade).content.model_fields_set == {"name", name}
+
+
+def test_a_model_that_becomes_a_dict_has_no_list_of_unset_fields(memory):
+    new = upgraded(memory, state_of(list[Patch], [ada()]), state_of(list[dict], []), lambda old: old)
+    assert new.content == [{"name": "Ada", "email": None, "x": "0"}]
+
+
+def test_bytes_are_kept_if_their_class_becomes_a_model(memory):
+    before, after = make_dataclass("State", [("token", bytes)]), pydantic.create_model("State", token=(bytes, b""))
+    assert upgraded(memory, before(b"abc"), after(), lambda old: old).token == b"abc"
