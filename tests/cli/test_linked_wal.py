@@ -136,7 +136,7 @@ def test_a_link_with_snapshots_of_its_own_keeps_them(parent, memory):
 
 
 @pytest.mark.parametrize("name", ["member", "member/wal"])
-@pytest.mark.parametrize("command", ["verify", "ls", "dump", "repair", "copy"])
+@pytest.mark.parametrize("command", ["verify", "ls", "dump", "repair", "copy", "replicate"])
 def test_the_advised_salvage_keeps_the_snapshots(parent, memory, name, command):
     with open_storage(parent) as storage:
         storage.save(None, [wal.Entry(6, b"damaged")])
@@ -144,8 +144,10 @@ def test_the_advised_salvage_keeps_the_snapshots(parent, memory, name, command):
     last = segments(memory / "fast")[-1]
     last.write_bytes(last.read_bytes().replace(b"damaged", b"dameged"))
     (memory / "fast/live").unlink()  # so that ls reads the segment
-    code, output = run(command, memory / name, *[memory / "copy"] * (command == "copy"))
+    url = (memory / "replica").as_uri()
+    code, output = run(command, memory / name, *{"copy": [memory / "copy"], "replicate": [url]}.get(command, ()))
     assert code == Exit.FOUND
     source, new = map(Path, output.partition("wal salvage ")[2].splitlines()[0].split())
-    assert run("salvage", source, new)[0] == Exit.OK
+    code, output = run("salvage", source, new)
+    assert code == Exit.OK and f"If {new} replaces only wal/, delete its .snap files" in output
     assert recover(new) == RECOVERED

@@ -30,7 +30,7 @@ def show_snapshot(location: str, registry: RecordRegistry[Any] | None, *, full: 
         problem = str(error) if registry else f"the snapshot markers of {location} cannot be decoded"
         raise ArgumentsError(problem, _REGISTRY_ADVICE) from error
     if found.snapshot:
-        _Line(location, full).show(found.snapshot, found.marker)
+        _Line(location, full).show(found.snapshot, found.marker, is_damaged=found.damage is not None)
         for skipped in found.skipped:
             complain(f"A newer snapshot was skipped: {describe(skipped)}")
     if found.damage:
@@ -51,7 +51,7 @@ class _Line:
         self._location, self._full = location, full
         self._notes: list[tuple[str, str]] = []
 
-    def show(self, snapshot: SnapshotData, marker: bytes | None) -> None:
+    def show(self, snapshot: SnapshotData, marker: bytes | None, *, is_damaged: bool) -> None:
         fields: dict[str, Any] = {"path": self._location, "index": snapshot.index}
         version = snapshot.metadata.removeprefix(VERSION)
         if is_machine := is_from_machine(snapshot) and version.removeprefix(b"-").isdigit():
@@ -59,7 +59,7 @@ class _Line:
         elif snapshot.metadata:
             fields["metadata"] = text_or_hex(snapshot.metadata)
         write_output(json.dumps(fields | {"bytes": len(snapshot.data)})[:-1])
-        if not is_machine:  # a machine leaves its marker blank
+        if not is_machine and not (is_damaged and marker is None):  # a machine leaves its marker blank
             self._add_marker(marker, snapshot.index)
         if snapshot.data and not self._add("data", self._decode(snapshot.data, is_machine)) and self._full:
             self._add("hex", from_bytes(snapshot.data))
