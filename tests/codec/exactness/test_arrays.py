@@ -216,3 +216,54 @@ def test_the_manuals_format_refuses_a_matrix_and_warns_of_rounding(memory):
         with pytest.warns(RuntimeWarning, match="stored rounded"):
             log.save(None, [cls(wal.NEXT, np.array([0.1, 0.5])), cls(wal.NEXT, np.array([1, 2], ">f4"))])
         assert [each.vector[1] for each in log.entries()] == [0.5, 2]
+
+
+# --------------------------------------------------------------------------------------------- arrays in a state
+
+
+def state_with(load):
+    """Return a class that serves as a marker and as the state of a machine."""
+    vector = Annotated[
+        np.ndarray,
+        pydantic.PlainValidator(lambda given: load(bytes.fromhex(given)) if isinstance(given, str) else given),
+        pydantic.PlainSerializer(lambda array: array.tobytes().hex(), when_used="json"),
+    ]
+    bases = wal.JSONRecord, wal.Snapshot, pydantic.BaseModel
+    return pydantic.create_model("State", __base__=bases, index=(int, 1), vectors=(list[vector], []))
+
+
+def snapshot_and_recover(path, api, cls, vectors):
+    if api == "marker":
+        registry = wal.RecordRegistry(snapshot=cls)
+        with wal.open_storage(path, registry=registry)[0] as storage:
+            storage.save_snap(cls(vectors=vectors))
+        storage, recovered = wal.open_storage(path, registry=registry)
+        storage.close()
+        return recovered.marker.vectors
+    with wal.StateMachine(path, lambda state, _: setattr(state, "vectors", vectors), cls()) as machine:
+        machine.update(b"")
+        machine.snapshot()
+    with wal.StateMachine(path, lambda *_: None, cls()) as machine:
+        return machine.state.vectors
+
+
+@pytest.mark.parametrize("api", ["marker", "machine"])
+def test_an_array_of_a_state_must_not_come_back_read_only(tmp_path, api):
+    with pytest.raises(wal.RecordTypeError, match=r"vectors\S+writeable.*frombuffer\(data\).copy"):
+        snapshot_and_recover(tmp_path / "a", api, state_with(np.frombuffer), [np.ones(2)])
+    cls = state_with(lambda data: np.frombuffer(data).copy())
+    [vector] = snapshot_and_recover(tmp_path / "b", api, cls, [np.ones(2)])
+    vector += 1
+    assert vector.tolist() == [2, 2]
+
+
+@pytest.mark.parametrize("api", ["marker", "machine"])
+def test_arrays_of_a_state_must_not_overlap(tmp_path, api):
+    cls, grid = state_with(lambda data: np.frombuffer(data).copy()), GRID.copy()
+    flat = np.arange(4.0)
+    for number, vectors in enumerate([[flat, flat[2:]], [flat[::-1], np.ones(2), flat], [grid[0], grid[:, 1]]]):
+        with pytest.raises(wal.RecordTypeError, match=r"at State.vectors\S+ and an array that overlaps it"):
+            snapshot_and_recover(tmp_path / str(number), api, cls, vectors)
+    for name, vectors in ("rows", [*grid]), ("columns", [*grid.T]):
+        back = snapshot_and_recover(tmp_path / name, api, cls, vectors)
+        assert [each.tolist() for each in back] == [each.tolist() for each in vectors]

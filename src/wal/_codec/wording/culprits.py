@@ -11,7 +11,9 @@ from ..classes.support import INIT_VAR_ADVICE
 from .messages import succeeds
 from .places import place_in, walk
 
-UNION_ADVICE = "Annotate the field with a union of the classes that it may hold"
+UNION_ADVICE = "Annotate the field with a union of the classes that it may hold. pydantic may need a discriminator"
+READ_ONLY = ".flags.writeable"
+COPY_ADVICE = "Let its validator return a copy, as in np.frombuffer(data).copy()"
 
 
 def is_read_as_base(value: Any, back: Any) -> bool:
