@@ -144,9 +144,13 @@ def test_the_advised_salvage_keeps_the_snapshots(parent, memory, name, command):
     last = segments(memory / "fast")[-1]
     last.write_bytes(last.read_bytes().replace(b"damaged", b"dameged"))
     (memory / "fast/live").unlink()  # so that ls reads the segment
-    url = (memory / "replica").as_uri()
-    code, output = run(command, memory / name, *{"copy": [memory / "copy"], "replicate": [url]}.get(command, ()))
-    assert code == Exit.FOUND
+    if command == "replicate":  # the command logs this error, and keeps trying
+        with pytest.raises(wal.CorruptionError) as raised, replicator(memory / name, wal.stores.MemoryStore()) as it:
+            it.sync()
+        output = str(raised.value)
+    else:
+        code, output = run(command, memory / name, *[memory / "copy"] * (command == "copy"))
+        assert code == Exit.FOUND
     source, new = map(Path, output.partition("wal salvage ")[2].splitlines()[0].split())
     code, output = run("salvage", source, new)
     assert code == Exit.OK and f"If {new} replaces only wal/, delete its .snap files" in output
