@@ -229,14 +229,14 @@ def state_with(load):
         pydantic.PlainSerializer(lambda array: array.tobytes().hex(), when_used="json"),
     ]
     bases = wal.JSONRecord, wal.Snapshot, pydantic.BaseModel
-    return pydantic.create_model("State", __base__=bases, index=(int, 1), vectors=(list[vector], []))
+    return pydantic.create_model("State", __base__=bases, index=(int, 0), vectors=(list[vector], []))
 
 
 def snapshot_and_recover(path, api, cls, vectors):
     if api == "marker":
         registry = wal.RecordRegistry(snapshot=cls)
         with wal.open_storage(path, registry=registry)[0] as storage:
-            storage.save_snap(cls(vectors=vectors))
+            storage.save_snap(cls(index=1, vectors=vectors))
         storage, recovered = wal.open_storage(path, registry=registry)
         storage.close()
         return recovered.marker.vectors
