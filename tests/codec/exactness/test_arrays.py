@@ -52,6 +52,7 @@ CHANGED = {
     "objects": (np.array([[1], None], object), np.array([[2], None], object)),
     "strings": (np.array(["a" * 40, ""], "T"), np.array(["b" * 40, ""], "T")),
     "mask": (np.ma.array([1, 2], mask=[0, 1]), np.ma.array([1, 2], mask=[0, 0])),
+    "masked item": (np.ma.masked, np.zeros(1)),
     "masked to plain": (np.ma.array([1, 2], mask=[0, 1]), np.array([1, 2])),
     "unit": (quantity([1, 2], "m"), quantity([1, 2], "km")),
     "items of a subclass": (quantity([1, 2], "m"), quantity([1, 3], "m")),
