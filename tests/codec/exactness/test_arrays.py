@@ -241,16 +241,17 @@ def snapshot_and_recover(path, api, cls, vectors):
         storage, recovered = wal.open_storage(path, registry=registry)
         storage.close()
         return recovered.marker.vectors
-    with wal.StateMachine(path, lambda state, _: setattr(state, "vectors", vectors), cls()) as machine:
+    options = {"state_codec": wal.JSON(cls)} if api == "JSON machine" else {}
+    with wal.StateMachine(path, lambda state, _: setattr(state, "vectors", vectors), cls(), **options) as machine:
         machine.update(b"")
         machine.snapshot()
-    with wal.StateMachine(path, lambda *_: None, cls()) as machine:
+    with wal.StateMachine(path, lambda *_: None, cls(), **options) as machine:
         return machine.state.vectors
 
 
-@pytest.mark.parametrize("api", ["marker", "machine"])
+@pytest.mark.parametrize("api", ["marker", "machine", "JSON machine"])
 def test_an_array_of_a_state_must_not_come_back_read_only(tmp_path, api):
-    with pytest.raises(wal.RecordTypeError, match=r"vectors\S+writeable.*frombuffer\(data\).copy"):
+    with pytest.raises(wal.RecordTypeError, match=r"vectors\S+ would come back read-only.*frombuffer\(data\).copy"):
         snapshot_and_recover(tmp_path / "a", api, state_with(np.frombuffer), [np.ones(2)])
     cls = state_with(lambda data: np.frombuffer(data).copy())
     [vector] = snapshot_and_recover(tmp_path / "b", api, cls, [np.ones(2)])
@@ -258,12 +259,35 @@ def test_an_array_of_a_state_must_not_come_back_read_only(tmp_path, api):
     assert vector.tolist() == [2, 2]
 
 
+def test_marshal_finds_a_read_only_array_as_a_snapshot_would():
+    with pytest.raises(wal.RecordTypeError, match="read-only"):
+        state_with(np.frombuffer)(vectors=[np.ones(2)]).marshal()
+
+
+def test_a_codec_of_ones_own_may_return_a_read_only_array(tmp_path, caplog):
+    class Own:
+        def encode(self, state):
+            return state["vector"].tobytes()
+
+        def decode(self, data):
+            return {"vector": np.frombuffer(data)}
+
+    def apply(state, _):
+        state["vector"] = state["vector"] + 1
+
+    with wal.StateMachine(tmp_path, apply, {"vector": np.ones(2)}, state_codec=Own()) as machine:
+        machine.update(b"")
+        machine.snapshot()
+        machine.verify()
+    assert not caplog.records
+
+
 @pytest.mark.parametrize("api", ["marker", "machine"])
 def test_arrays_of_a_state_must_not_overlap(tmp_path, api):
     cls, grid = state_with(lambda data: np.frombuffer(data).copy()), GRID.copy()
     flat = np.arange(4.0)
     for number, vectors in enumerate([[flat, flat[2:]], [flat[::-1], np.ones(2), flat], [grid[0], grid[:, 1]]]):
-        with pytest.raises(wal.RecordTypeError, match=r"at State.vectors\S+ and an array that overlaps it"):
+        with pytest.raises(wal.RecordTypeError, match=r"at State.vectors\S+ and an array that overlaps it(?!.*Pickle)"):
             snapshot_and_recover(tmp_path / str(number), api, cls, vectors)
     for name, vectors in ("rows", [*grid]), ("columns", [*grid.T]):
         back = snapshot_and_recover(tmp_path / name, api, cls, vectors)

@@ -228,6 +228,18 @@ def test_a_set_that_is_linked_again_may_come_back_in_another_order():
     assert back == memory and [*back.open] != [*memory.open]
 
 
+def test_the_members_of_a_linked_set_may_have_one_hash():
+    def link_open(memory):
+        memory.open = {memory.jobs[1], memory.jobs[0]}
+
+    fields = {"index": (int, int), "jobs": (list[Job], list), "open": (set[Job], set)}
+    memory = (cls := define("dataclass", "Memory", fields, is_marker=True, hook=link_open))(
+        1, [Job(1, "a"), Job(1, "b")]
+    )
+    memory.open = set(memory.jobs)
+    assert cls.unmarshal(memory.marshal()) == memory
+
+
 def test_a_hook_that_links_only_some_places_does_not_hide_the_others():
     call_class, cls = journal("dataclass", hook=link)
     with pytest.raises(wal.RecordTypeError, match=r"Memory.history\[...\] and Memory.history"):

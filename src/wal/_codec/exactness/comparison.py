@@ -27,10 +27,12 @@ from ..classes.libraries import is_unbound, real_class
 from ..wording.culprits import READ_ONLY
 from ..wording.messages import LOST, Difference, warn_once
 from .time_zones import report_lost_zone
-from .whole_states import checks_sharing
 
 Compare = Callable[[Any, Any], Difference | None]
 
+
+needs_writable = ContextVar("needs_writable", default=False)
+"""Whether a writable array must come back writable, as in a snapshot: the next event may change it in place."""
 
 is_strict = ContextVar("is_strict", default=False)
 
@@ -102,8 +104,8 @@ def find_difference(value: Any, back: Any, inner: Compare | None = None) -> Diff
     elif isinstance(back, array_class()):
         if kind is not array_class():
             raise ValueError(f"a {kind.__name__} may hold more than its items, such as a mask or a unit")
-        if value.flags.writeable > back.flags.writeable and (is_strict.get() or checks_sharing.get(False)):
-            return Difference(READ_ONLY, True, False)  # the next event may change an array of a state
+        if needs_writable.get() and value.flags.writeable and not back.flags.writeable:
+            return Difference(READ_ONLY, True, False)
         is_same = is_same_array(value, back, inner)
     else:
         is_same = value == back or (value != value and back != back)  # NaN is not equal to itself

@@ -13,7 +13,6 @@ from .places import place_in, walk
 
 UNION_ADVICE = "Annotate the field with a union of the classes that it may hold. pydantic may need a discriminator"
 READ_ONLY = ".flags.writeable"
-COPY_ADVICE = "Let its validator return a copy, as in np.frombuffer(data).copy()"
 
 
 def is_read_as_base(value: Any, back: Any) -> bool:
@@ -40,6 +39,12 @@ def blame_init_var(root: Shape) -> str | None:
             if "InitVar" in str(field.type) and field.default is MISSING:
                 return f"{shape.origin.__name__}.{field.name} is an InitVar. {INIT_VAR_ADVICE}"
     return None
+
+
+def explain_read_only(value: Any, path: str) -> str:
+    """Return the cause and its remedy for a difference whose path ends with ``READ_ONLY``."""
+    advice = "Let its validator return a copy, as in np.frombuffer(data).copy()"
+    return f"{place_in(value, path.removesuffix(READ_ONLY))} would come back read-only. {advice}"
 
 
 def blame_incomparable(value: Any, same: Callable[[Any, Any], bool]) -> str | None:
