@@ -41,16 +41,17 @@ def _is_plain(root: Shape) -> bool:
 
 def _strict_decoder(root: Shape) -> _Decode:
     """The decoder also raises if a record lacks a field whose default may vary."""
-    decode: Any = model_functions(root.origin)[1]
+    parse: Any = model_functions(root.origin)[1]
+    decode = partial(parse, extra="forbid")
     required = {each.name for each in with_doubtful_defaults(root)}
 
     def read(body: bytes) -> Any:
-        value = decode(body, extra="forbid")
-        if required and not required <= value.__pydantic_fields_set__:
+        value = decode(body)
+        if not required <= value.__pydantic_fields_set__:
             raise ValueError("a default may vary")
         return value
 
-    return read
+    return read if required else decode
 
 
 def _read(decoders: dict[bytes, _Decode], datas: Sequence[bytes]) -> list[Any]:
