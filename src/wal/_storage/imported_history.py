@@ -30,7 +30,7 @@ class ImportedHistory:
 
         The log needs ``replace=True``, since a snapshot may skip indexes.
         """
-        log._marshaller.checks_round_trips = False
+        log._marshaller.checks_round_trips = log._marshaller.checks_sharing = False
         for index, marker in sorted(self.markers.items()):
             if index:
                 self._write_entries(log)

@@ -5,7 +5,9 @@ import copy
 import pickle
 import zlib
 from collections import deque
+from contextlib import suppress
 from dataclasses import dataclass, field, make_dataclass
+from itertools import count
 from typing import Any
 
 import attrs
@@ -16,7 +18,9 @@ import pytest
 import wal
 from support.commands import run
 from support.either_api import done, entered
+from support.interrupts import Interrupt
 from support.positions import rows
+from wal._values.encoding import ValueEncoder
 
 LIBRARIES = "dataclass", "attrs", "Struct", "model"
 each_library = pytest.mark.parametrize("library", LIBRARIES)
@@ -286,6 +290,29 @@ def test_values_jobs_and_events_may_share_objects_whatever_their_class(tmp_path,
     for each in codec, pickle.loads(pickle.dumps(codec)):
         with pytest.raises(wal.RecordTypeError, match="referenced twice"):
             each.encode(Board())
+
+
+def test_a_snapshot_is_checked_while_values_are_encoded(tmp_path):
+    def values():
+        with pytest.raises(wal.RecordTypeError, match="referenced twice"):
+            storage.save_snap(Board(1))
+        yield b"value"
+
+    storage, _ = wal.open_storage(tmp_path / "storage", registry=wal.RecordRegistry(snapshot=Board))
+    with storage, wal.open(tmp_path / "log") as log:
+        assert len(log.extend(values())) == 1
+
+
+def test_an_interrupted_append_leaves_the_check_on():
+    encoder = ValueEncoder(wal.JSON(Board), 1000, "the limit")
+    encoder.encode(Board())
+    for number in count(1):
+        with suppress(KeyboardInterrupt), Interrupt(number) as interrupt:
+            encoder.encode(Board())
+        with pytest.raises(wal.RecordTypeError, match="referenced twice"):
+            Board().marshal()
+        if interrupt.missed:
+            break
 
 
 def test_the_blank_marker_of_a_machine_may_share_its_defaults(backend):
