@@ -135,6 +135,7 @@ def test_a_link_with_snapshots_of_its_own_keeps_them(parent, memory):
     assert recover(memory / "copy") == RECOVERED
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("name", ["member", "member/wal"])
 @pytest.mark.parametrize("command", ["verify", "ls", "dump", "repair", "copy", "replicate"])
 def test_the_advised_salvage_keeps_the_snapshots(parent, memory, name, command):

@@ -571,6 +571,7 @@ def cases():
                 yield pytest.param(*case, True, id=f"{name}-store", marks=pytest.mark.slow)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(("change", "host", "must_roll_back", "snapshot_at_shutdown", "in_store"), list(cases()))
 def test_an_advised_change_loses_nothing(memory, change, host, must_roll_back, snapshot_at_shutdown, in_store):
     for number, counts in enumerate(HISTORIES):

@@ -42,6 +42,7 @@ METHODS = [
 ]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("method", METHODS)
 def test_a_log_that_a_worker_opens_again_names_the_cause(tmp_path, method):
     (script := tmp_path / "program.py").write_text(PROGRAM, "utf-8")

@@ -92,6 +92,7 @@ def fields_set(value):
     return fields_set(value.patch) if hasattr(value, "patch") else None
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("copy", [lambda old: old, deepcopy], ids=["in place", "copied"])
 @pytest.mark.parametrize("place", PLACES)
 def test_an_upgrade_that_changes_another_field_keeps_what_is_unset(memory, place, copy):
