@@ -324,6 +324,12 @@ def test_the_blank_marker_of_a_machine_may_share_its_defaults(backend):
         assert machine.state == 1
 
 
+def test_an_entry_and_a_hard_state_may_also_be_snapshots(place):
+    reset, position = (make_dataclass("Board", [], bases=(Board, base)) for base in (wal.LogEntry, wal.HardState))
+    (log := place.open(registry=wal.RecordRegistry(entry=reset, state=position))).save(position(5), [reset(1)])
+    assert (log.state, log.entries()) == (position(5), [reset(1)])
+
+
 def test_an_entry_may_marshal_a_snapshot_that_it_holds(place):
     @dataclass
     class Archived(wal.LogEntry):
