@@ -328,6 +328,25 @@ def test_an_entry_and_a_hard_state_may_also_be_snapshots(place):
     reset, position = (make_dataclass("Board", [], bases=(Board, base)) for base in (wal.LogEntry, wal.HardState))
     (log := place.open(registry=wal.RecordRegistry(entry=reset, state=position))).save(position(5), [reset(1)])
     assert (log.state, log.entries()) == (position(5), [reset(1)])
+    assert reset(1).size() == log.entries()[0].size()
+
+
+def test_a_hard_state_may_marshal_a_snapshot_that_it_holds(place):
+    @dataclass
+    class Position(wal.HardState):
+        committed: int = 0
+        board: Board = field(default_factory=Board)
+
+        def marshal(self):
+            return self.committed.to_bytes(8) + self.board.marshal()
+
+        @classmethod
+        def unmarshal(cls, data):
+            return cls(int.from_bytes(data[:8]), Board.unmarshal(data[8:]))
+
+    (log := place.open(registry=wal.RecordRegistry(state=Position))).save(Position(1), rows(1, 1))
+    log.save_snap(wal.SnapshotData(1, b"state"), Position(1))
+    assert log.state == Position(1)
 
 
 def test_an_entry_may_marshal_a_snapshot_that_it_holds(place):
