@@ -27,6 +27,7 @@ done
 "$python" "$data/2.0/make.py" format14
 "$python" "$data/3.0/make.py" copies
 "$python" "$data/4.0/make.py" release4
+"$python" "$data/5.0/make.py" release5
 tar --create --xz --sort=name --owner=0 --group=0 --file "$data/$release/logs.tar.xz" -- *
 
 "$python" "$data/make_api.py" >"$data/api.json"
