@@ -5,16 +5,11 @@ These tests run the source of that release, which they take from the git history
 """
 
 import json
-import os
-import shutil
-import subprocess
-import sys
 
 import pytest
 
 import wal
-from support.archives import extract
-from support.pages import ROOT
+from compat.released import old_release
 from support.positions import VERSIONS, recover, registry, rows, snapshot
 
 pytestmark = pytest.mark.slow
@@ -48,15 +43,8 @@ print(json.dumps([turn(*each) for each in json.loads(sys.argv[1])]))
 @pytest.fixture(scope="module")
 def old_turns(tmp_path_factory):
     """In 3.0: recover each storage, save an entry, and try a hard state that would void the snapshot."""
-    top = tmp_path_factory.mktemp("release")
-    command = ["git", "archive", "--output", top / "src.tar", COMMIT, "src"]
-    if not shutil.which("git") or subprocess.run(command, cwd=ROOT, capture_output=True).returncode:
-        pytest.skip("needs git and the project's history")
-    extract(top / "src.tar", top)
-    environment = os.environ | {"PYTHONPATH": os.pathsep.join([str(top / "src"), str(ROOT / "tests")])}
-    return lambda logs: json.loads(
-        subprocess.check_output([sys.executable, "-P", "-c", PROGRAM, json.dumps(logs)], env=environment)
-    )
+    run = old_release(COMMIT, tmp_path_factory.mktemp("release"))
+    return lambda logs: json.loads(run(PROGRAM, json.dumps(logs)))
 
 
 @pytest.mark.parametrize("in_store", [False, True], ids=["directory", "store"])
