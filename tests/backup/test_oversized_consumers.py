@@ -40,6 +40,7 @@ def events(memory):
     return path
 
 
+@pytest.mark.one_quick_case
 @BACKUPS
 @pytest.mark.parametrize("name", ["billing", "backup.tar"])
 def test_a_huge_file_is_reported_and_not_read_whole(events, caplog, back_up, name):

@@ -39,6 +39,7 @@ def assert_same_bytes(log: Path, restored: Path) -> None:
     assert list(map(used, segments(log))) == list(map(used, segments(restored)))
 
 
+@pytest.mark.one_quick_case
 def test_what_is_restored_is_the_log_byte_for_byte(tmp_path: Path, store: Store) -> None:
     path = tmp_path / "events"
     with open_log(path) as log, replicator(path, store) as copier:

@@ -96,6 +96,7 @@ def unfinished(write, memory, monkeypatch):
     return states
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("write", OPENERS)
 def test_every_opener_names_the_unfinished_restore(write, unfinished):
     for path in unfinished:

@@ -134,6 +134,7 @@ def test_it_runs_in_one_thread_without_the_callers_context_and_can_call_the_log(
     assert (seen, callers.blocking.state) == ({(thread, None, True)}, wal.CommitState(3))
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("error", [KeyError("b"), StopIteration(), GeneratorExit()], ids=repr)
 def test_an_exception_stops_the_log_and_the_entry_is_replayed(callers, state, location, error, caplog):
     state.fail_at("b", error)
@@ -198,6 +199,7 @@ def save_through_another_batcher(log):
         batcher.save(Put("other"))
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     ("interfere", "index"),
     [

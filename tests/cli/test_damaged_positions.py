@@ -154,6 +154,7 @@ def test_one_intact_copy_is_enough(log, url, offset):
     check_healthy(url)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     ("name", "text"),
     [("README", ""), ("NOTES", "Do not delete"), ("a.pid", "123"), ("notes.txt", ""), ("NOTES", "\nGrüße\r\n" * 1000)],

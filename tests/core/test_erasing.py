@@ -37,6 +37,7 @@ def next_entry(follower):
     return next(record.value for record in follower if record.type is wal.RecordType.ENTRY)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("options", [{}, {"sync": False}, {"save_marks": False}], ids=str)
 @pytest.mark.parametrize("ahead", [None, 1, 50], ids=["at the first index", "at the next index", "ahead"])
 def test_every_erasing_removes_the_entries_and_keeps_the_rest(path, ahead, options):

@@ -92,6 +92,7 @@ def test_a_full_disk_stops_the_log_and_costs_nothing(volume: Volume, effort: Eff
         assert reopened(path) in (saved, saved + batch)
 
 
+@pytest.mark.one_quick_case
 def test_a_create_on_a_full_disk_leaves_nothing(volume: Volume) -> None:
     refused = 0
     for space in (0, 4 * KIB, 16 * KIB, 200 * KIB):

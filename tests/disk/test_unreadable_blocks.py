@@ -44,6 +44,7 @@ def use_storage(path, fs):
         storage.save_snap(wal.SnapshotData(index, b"state"))
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(("use", "kinds"), [(use_values, {".wal", "tail"}), (use_storage, {".wal", ".snap"})])
 def test_the_error_of_any_read_names_its_file(memory, use, kinds):
     named = set()

@@ -35,6 +35,7 @@ def first_version(shops, events=4, later=0, **options):
             shop.update(order())
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("function", [from_1, lambda old: Till(**from_1(old))], ids=["dict", "state"])
 def test_the_snapshot_is_upgraded_and_later_events_get_the_new_apply(shops, function):
     first_version(shops, later=2)
@@ -63,6 +64,7 @@ def test_a_version_can_change_without_the_events_and_then_needs_no_upgrade(shops
     assert shops.stored(ring_up, Till(), **options) == Till(20)
 
 
+@pytest.mark.one_quick_case
 def test_the_newest_snapshot_counts_after_a_rollback_of_the_program(shops):
     first_version(shops)
     with shops(ring_up, Till(), version=2, upgrades={1: from_1}) as till:

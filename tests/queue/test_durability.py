@@ -197,6 +197,7 @@ class InterruptBetweenSteps(Interrupt):
             super()._profile(frame, event, argument)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("error", [None, ValueError], ids=["finished", "dead-lettered"])
 def test_ctrl_c_between_the_steps_of_a_take_loses_no_job(monkeypatch, error):
     """``test_shutdown.py`` also tries the places inside the log."""

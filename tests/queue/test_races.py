@@ -109,6 +109,7 @@ each_close = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.one_quick_case
 @each_close
 def test_a_close_during_the_first_take_costs_no_attempt_and_leaves_no_lock(turns, close):
     def work():

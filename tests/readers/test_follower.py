@@ -355,6 +355,7 @@ def test_closing_at_any_moment_ends_the_iteration(path: Path) -> None:
     assert number > 10
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.posix("fork")
 @pytest.mark.parametrize("method", ["poll", "close"])
 @pytest.mark.parametrize("is_in_thread", [True, False], ids=["thread", "signal handler"])

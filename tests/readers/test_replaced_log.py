@@ -100,6 +100,7 @@ def test_a_follower_of_a_replaced_log_raises_and_a_new_one_works(any_backend, tm
         assert text(records) == kept + new
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("kept", ["", "a"], ids=["new", "restored"])
 @pytest.mark.parametrize("restarts", [False, True])
 def test_a_follower_does_not_go_on_in_another_history_that_was_released(any_backend, tmp_path, kept, restarts):

@@ -154,6 +154,7 @@ def test_retention_keeps_unread_values(consumed_log, length):
             assert log.first_index == 7
 
 
+@pytest.mark.one_quick_case
 def test_a_copy_has_each_consumer_at_its_position(consumed_log, memory):
     for number, (_, view) in enumerate(each_silence(consumed_log, 1)):
         view.timeout_s = HANG

@@ -9,6 +9,7 @@ def logged_damage(caplog):
     return [record for record in caplog.records if getattr(record, "wal_event", None) == "damaged_snapshot"]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("lazy", [False, True])
 @pytest.mark.parametrize("damaged", [0, 1, 2])
 def test_a_storage_logs_each_skipped_snapshot_once(location, caplog, damaged, lazy):

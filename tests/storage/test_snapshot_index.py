@@ -10,6 +10,7 @@ from wal import CommitState
 # ruff: noqa: F811
 
 
+@pytest.mark.one_quick_case
 def test_it_follows_the_snapshots_across_truncations_and_restarts(place):
     log = place.open(replace=True)
     steps = [

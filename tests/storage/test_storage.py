@@ -154,6 +154,7 @@ def test_close_completes_pending_saves(location):
     assert location.recover().entries == entries(1, 3)
 
 
+@pytest.mark.one_quick_case
 def test_a_forked_child_cannot_use_the_storage(location):
     with location()[0] as storage:
         storage.save_entry(entries(1, 1))

@@ -50,6 +50,7 @@ def stream(storage, index, data=DATA, **options):
             file.write(data[start : start + 333])
 
 
+@pytest.mark.one_quick_case
 def test_a_streamed_snapshot_is_recovered(location):
     for index, size in enumerate([0, 1, PART - 5, PART, PART + 1, 2 * PART, len(DATA)], 1):
         expected = SnapshotData(index, DATA[:size], b"members" * (index % 3 * 100))
@@ -313,6 +314,7 @@ def test_every_store_streams_snapshots(any_backend):
         assert (file.read(), recovered.snapshot.metadata) == (DATA, b"members")
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.posix("fork")
 @pytest.mark.parametrize("is_remote", [False, True])
 def test_a_forked_child_leaves_the_snapshot_of_its_parent_alone(memory, is_remote):

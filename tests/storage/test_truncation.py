@@ -113,6 +113,7 @@ def test_a_storage_behaves_like_a_list(new_storage, replace, effort):
                     model.step(storage)
 
 
+@pytest.mark.one_quick_case
 def test_truncation_works_in_every_store(any_backend, replace):
     model = Model(1, replace)
     for _ in range(3):

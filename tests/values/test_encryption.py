@@ -35,6 +35,7 @@ def open_notes(location, key):
     return wal.StateMachine(location, remember, [], codec=events, state_codec=states, snapshot_every=2)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("is_store", [False, True])
 def test_events_and_snapshots_are_compressed_and_encrypted(memory, caplog, is_store):
     location, key, note = memory.as_uri() if is_store else memory, AESGCM.generate_key(256), "secret" * 100_000

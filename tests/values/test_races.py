@@ -92,6 +92,7 @@ def check_race_with_removal(turns, place, removal, arrival, is_removal_first):
     assert removed == {False, True}, "one of them has always won"
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     ("place", "removal"), [*(("local", removal) for removal in REMOVALS), ("memory", "snapshot")], indirect=["place"]
 )

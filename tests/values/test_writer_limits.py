@@ -52,6 +52,7 @@ def test_running_out_of_memory_before_the_write_leaves_the_log_usable(path, monk
         assert list(log) == [(1, b"kept")]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.posix("resource limits")
 @pytest.mark.parametrize("limit", [50_000, 2_000_000])
 def test_segments_stay_below_the_file_size_limit(path, limit):

@@ -148,6 +148,7 @@ def member_without_json():
     return member
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     "default",
     [

@@ -67,6 +67,7 @@ def places(cls):
     ]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("cls", [AttrsFile, PydanticFile, HashedFile])
 def test_a_type_is_rebuilt_at_any_depth_and_only_in_the_middle_of_a_run(cls):
     files = [cls(None), cls("a/b"), cls(None)]

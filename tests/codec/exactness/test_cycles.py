@@ -246,6 +246,7 @@ def test_a_save_with_a_cycle_writes_nothing(path):
     assert wal.WALReader(path, registry=registry).entries() == [Event("fine", 1)]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("api", [wal, wal.aio])
 @capped
 async def test_a_value_a_job_and_an_event_with_a_cycle_leave_the_log_usable(api, tmp_path):

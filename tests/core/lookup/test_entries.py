@@ -434,6 +434,7 @@ def test_the_cache_stays_within_its_budget(path, monkeypatch):
             tracemalloc.stop()
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("is_opened_at_a_snapshot", [pytest.param(False, marks=pytest.mark.slow), True])
 @pytest.mark.parametrize(("method", "index"), [("truncate_after", 2990), ("truncate_before", 10), ("entry", 1500)])
 def test_the_first_truncation_or_lookup_does_not_read_all_that_was_saved(path, is_opened_at_a_snapshot, method, index):

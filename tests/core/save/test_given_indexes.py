@@ -430,6 +430,7 @@ def give_up_after_threads(tx, entries):
     raise ValueError("given up")
 
 
+@pytest.mark.one_quick_case
 @EITHER_API
 @pytest.mark.parametrize("cls", [Put, Validated, Wrapper, FrozenWithMarshal])
 def test_the_events_of_a_failed_transaction_can_be_passed_again(backend, api, cls):

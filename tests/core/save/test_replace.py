@@ -287,6 +287,7 @@ def test_the_marker_of_a_restart_is_refused_behind_a_newer_one_after_reopening(p
 # --------------------------------------------------------------------------------------------------- hard states
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("cls", [Ballot, SealedBallot])
 def test_the_advice_for_an_empty_hard_state_works(place, cls):
     registry = wal.RecordRegistry(state=cls)

@@ -44,6 +44,7 @@ def save_one(path, entry):
         return log.entry(1)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("remedy", [{"is_stored": True}, {"compare": False}])
 def test_the_advice_for_an_omitted_field_works(place, remedy):
     log = place.open(registry=wal.RecordRegistry(entry=(cls := order_class(0))))
@@ -129,6 +130,7 @@ def reading_class(step):
     return Reading
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(("step", "value", "back"), [(0.5, 21.3, 21.5), (0.5, 0.1, 0.0), (60, 20.0, 0)])
 def test_a_rounded_float_is_saved_with_one_warning_whatever_its_size(place, step, value, back):
     log = place.open(registry=wal.RecordRegistry(entry=(cls := reading_class(step))))

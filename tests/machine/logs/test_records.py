@@ -144,6 +144,7 @@ def test_open_storage_and_a_machine_take_turns(any_backend, entry, state, marker
         assert recovered.snapshot.index > last - 3
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("keep_events", [True, False])
 @pytest.mark.parametrize("scheme", ["", "file://"])
 def test_the_commands_accept_the_log(tmp_path, monkeypatch, scheme, keep_events):

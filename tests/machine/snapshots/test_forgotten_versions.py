@@ -61,6 +61,7 @@ class Patch(pydantic.BaseModel):
     email: str | None = None
 
 
+@pytest.mark.one_quick_case
 def test_a_new_counter_is_refused_before_a_takeover_and_both_ways_out_work(shops):
     def add(state, event):
         state.content.append(Patch(cents=event.cents))
@@ -178,6 +179,7 @@ SOMETIMES = {
 }
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("name", SOMETIMES)
 def test_a_field_that_is_stored_only_sometimes_is_not_taken_for_a_new_one(memory, name):
     annotation, content = SOMETIMES[name]
@@ -249,6 +251,7 @@ def paid_model(declare):
     return declare(pydantic.create_model("Paid", __config__={"frozen": True}, **fields))
 
 
+@pytest.mark.one_quick_case
 def test_a_renamed_member_of_a_pydantic_union_is_refused_before_a_takeover_and_both_ways_out_work(shops):
     def release(declare, factor):
         paid = paid_model(declare)
@@ -287,6 +290,7 @@ PLACES = {
 }
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("place", PLACES)
 def test_a_renamed_class_is_refused_anywhere_unless_its_upgrade_is_dict(memory, place):
     save(memory, state := PLACES[place](DOLLARS))

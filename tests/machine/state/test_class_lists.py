@@ -67,6 +67,7 @@ def stored(path, state, **options):
     return wal.Snapshotter(path).load().data
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("audits", [False, True])
 @pytest.mark.parametrize("large_bytes", [1, 1_000_000])
 @pytest.mark.parametrize("cls", [Shop, Strict, Open])

@@ -28,6 +28,7 @@ def add(till, event):
     till.total += event.cents
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("body", [{"cents": 0}, {"total": property(lambda self: 0)}], ids=["renamed", "property"])
 def test_a_pickled_class_that_has_lost_its_last_annotation_is_refused(shops, monkeypatch, body):
     old = define(monkeypatch, type("Till", (), {"__annotations__": {"total": int}, "total": 0}))

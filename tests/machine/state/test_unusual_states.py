@@ -90,6 +90,7 @@ def library(has_converter):
     return make_dataclass("Library", fields)({}, None, Name() if has_converter else "")
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("has_converter", [False, True])
 @pytest.mark.parametrize("is_defined_before", [False, True])
 def test_a_state_has_snapshots_under_freezegun_and_afterwards(tmp_path, is_defined_before, has_converter):

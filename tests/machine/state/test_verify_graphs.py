@@ -52,6 +52,7 @@ class Comparing:
         return vars(self) == vars(other)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("cls", [Declared, Undeclared, Plain, Comparing])
 def test_a_dense_graph_is_verified_and_a_stray_change_is_named(memory, caplog, cls):
     def apply(nodes, event):

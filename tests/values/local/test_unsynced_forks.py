@@ -72,6 +72,7 @@ def test_a_parallel_import_is_durable_after_its_block_beside_a_service(parent, s
         assert fs.durable() == first + [row for _, row in sorted(zip(indexes, ROWS, strict=True))]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("has_service", [False, True], ids=["alone", "beside a service"])
 @pytest.mark.parametrize("is_killed", [False, True], ids=["has exited", "was killed in an append"])
 def test_close_raises_if_it_cannot_sync_the_values_of_a_worker(is_killed, has_service, path):
