@@ -18,6 +18,8 @@ from support.positions import Committing, recover
 
 samples = import_script("4.0/make.py")
 
+pytestmark = pytest.mark.usefixtures("own_copy")
+
 each_kind = pytest.mark.parametrize("kind", ["local", "remote"])
 each_position = pytest.mark.parametrize("name", samples.POSITIONS)
 
@@ -32,14 +34,6 @@ def unpacked(request):
     """Decompress the archive only once."""
     with working_in(f"{request.param}/logs.tar.xz", "release4"):
         yield Path.cwd()
-
-
-@pytest.fixture(autouse=True)
-def _samples(unpacked, memory):
-    shutil.copytree(unpacked, memory / "samples")
-    with pytest.MonkeyPatch.context() as patch:
-        patch.chdir(memory / "samples")
-        yield
 
 
 def stored(directory):

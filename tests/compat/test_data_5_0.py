@@ -1,6 +1,5 @@
 """The list of classes in a default snapshot. ``data/5.0/make.py`` describes the samples."""
 
-import shutil
 from dataclasses import make_dataclass
 from pathlib import Path
 
@@ -11,7 +10,7 @@ from compat.released import import_script, tree, working_in, written_since
 
 samples = import_script("5.0/make.py")
 
-pytestmark = pytest.mark.parametrize("kind", ["local", "remote"])
+pytestmark = [pytest.mark.usefixtures("own_copy"), pytest.mark.parametrize("kind", ["local", "remote"])]
 
 LIST = b"\xad__droppable__\xdd\0\0\0"
 
@@ -21,14 +20,6 @@ def unpacked(request):
     """Decompress the archive only once."""
     with working_in(f"{request.param}/logs.tar.xz", "release5"):
         yield Path.cwd()
-
-
-@pytest.fixture(autouse=True)
-def _samples(unpacked, memory):
-    shutil.copytree(unpacked, memory / "samples")
-    with pytest.MonkeyPatch.context() as patch:
-        patch.chdir(memory / "samples")
-        yield
 
 
 def stored(name, kind):
