@@ -12,13 +12,10 @@ from wal.__main__ import main
 API = api("api.json")
 ANNOUNCED = set()
 """The breaks since that release, each of which has its upgrade step in the changelog."""
-BUILT_BY_THE_LIBRARY = "wal.WAL", "wal.Transaction"
-"""Their constructors take private objects, so no program calls them."""
 
 
 def test_every_name_parameter_and_flag_remains():
-    released = API | dict.fromkeys(BUILT_BY_THE_LIBRARY)
-    assert {problem for name, parameters in released.items() for problem in breaks(name, parameters)} == ANNOUNCED
+    assert {problem for name, parameters in API.items() for problem in breaks(name, parameters)} == ANNOUNCED
 
 
 def test_star_import_provides_every_name():
